@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 /// Longest rest at once.
 const MOST_REST: Duration = Duration::from_millis(200);
+/// Shorter rests are added up: a timer overshoots by some 50 us, more than a small record is to take.
+const LEAST_REST: Duration = Duration::from_millis(2);
 
 /// A limit, and when the bytes so far had their time.
 pub(crate) struct ReadLimit {
@@ -35,7 +37,7 @@ impl ReadLimit {
         self.due = next_due(self.due, Instant::now(), bytes, self.bytes_per_second);
         loop {
             let left = self.due.saturating_duration_since(Instant::now());
-            if left.is_zero() || !rest(left.min(MOST_REST)) {
+            if left < LEAST_REST || !rest(left.min(MOST_REST)) {
                 return;
             }
         }
@@ -62,6 +64,21 @@ mod tests {
         assert_eq!(next_due(start + second, start, 500, 1000), start + second * 3 / 2);
         assert_eq!(next_due(start, start + second, 500, 1000), start + second * 3 / 2);
         assert!(next_due(start, start, u64::MAX, 1) > start + second);
+    }
+
+    #[test]
+    fn small_records_share_their_rests() {
+        let (began, mut rests) = (Instant::now(), 0);
+        let mut limit = ReadLimit::new(10_000_000);
+        for _ in 0..10_000 {
+            limit.after(100, |rest| {
+                rests += 1;
+                std::thread::sleep(rest);
+                true
+            });
+        }
+        assert!(rests <= 50, "{rests} rests");
+        assert!(began.elapsed() >= Duration::from_millis(100) - LEAST_REST);
     }
 
     #[test]
