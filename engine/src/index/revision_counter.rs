@@ -88,6 +88,14 @@ impl RevisionCounter {
         loop {
             let held: SmallVec<[_; 1]> =
                 counters.iter().map(|counter| counter.current.load()).collect();
+            let still_theirs = || {
+                let mut pairs = counters.iter().zip(&held);
+                pairs.all(|(counter, held)| Arc::ptr_eq(&counter.current.load(), held))
+            };
+            // Counters that were loaded at different moments of a merge may not be in key order.
+            if held.len() > 1 && !still_theirs() {
+                continue;
+            }
             let mut guards: SmallVec<[MutexGuard<'_, u64>; 1]> = SmallVec::new();
             let mut which: SmallVec<[usize; 1]> = SmallVec::new();
             for (at, counter) in held.iter().enumerate() {
@@ -97,11 +105,7 @@ impl RevisionCounter {
                 }
                 which.push(guards.len() - 1);
             }
-            let still_theirs = counters
-                .iter()
-                .zip(&held)
-                .all(|(counter, held)| Arc::ptr_eq(&counter.current.load(), held));
-            if still_theirs {
+            if still_theirs() {
                 return act(LockedCounters { guards, which });
             }
         }
