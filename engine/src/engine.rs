@@ -232,8 +232,8 @@ impl Engine {
         self.core.get_each(keys, &mut show);
     }
 
-    /// Like [`get_each`](Self::get_each), but never blocks. Answers the places of the keys that were left out: read them
-    /// with [`get`](Self::get), on a thread that may block.
+    /// Like [`get_each`](Self::get_each), but never blocks, and shows keys in their order. Answers the places of those that
+    /// were left out: read them with [`get`](Self::get), on a thread that may block.
     pub fn try_get_each<K: AsRef<[u8]>>(
         &self,
         keys: &[K],

@@ -12,6 +12,7 @@ use crate::api::{
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::types::{KeyRange, Lsn, RequestId, Value};
+use crate::value_log::Checksums;
 
 impl Engine {
     /// [`put`](Self::put), once: again with the same id, it answers the same and changes nothing. Of
@@ -53,10 +54,11 @@ impl Engine {
         self.core.write(key, Some(Value::expiring(value, expiry_ms)), condition, request)
     }
 
-    /// [`scan`](Self::scan), and for each entry when it expires, in milliseconds since 1970; 0: never.
+    /// [`scan`](Self::scan), and for each entry when it expires, in milliseconds since 1970; 0: never. Exports and
+    /// backups are made of this, so it verifies the checksums of all that a checkpoint has made durable, in memory too.
     pub fn scan_expiring(&self, options: &ScanOptions) -> Result<(ScanChunk, Vec<u64>)> {
         let mut expiries = Vec::new();
-        let chunk = self.core.scan_noting(options, Some(&mut expiries))?;
+        let chunk = self.core.scan_noting(options, Checksums::All, Some(&mut expiries))?;
         Ok((chunk, expiries))
     }
 

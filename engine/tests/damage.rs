@@ -259,3 +259,33 @@ fn a_verification_ends_between_two_index_files() {
     let (all, few) = (opened(false), opened(true));
     assert!(few + u64::from(SHARDS) <= all, "{few} of {all}");
 }
+
+/// An engine whose key 3 has a wrong byte in its value, which only the checksum shows, and is in memory.
+fn with_a_rotten_value(data: &Path) -> Engine {
+    engine(data).close().unwrap();
+    let file = data.join("t2/0.t2");
+    flip(&file, position(&file, &[3; 64]) + 100);
+    Engine::open(data, options()).unwrap()
+}
+
+#[test]
+fn a_value_that_verify_has_found_damaged_is_not_served_from_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = with_a_rotten_value(&dir.path().join("data"));
+    assert_eq!(engine.verify(&|| false).unwrap().problems.len(), 1);
+    assert_eq!(engine.get(&key(3)).unwrap_err().kind(), ErrorKind::Corrupt);
+    assert_eq!(engine.get(&key(4)).unwrap().unwrap(), [4; VALUE_BYTES]);
+}
+
+#[test]
+fn copies_do_not_pass_a_damaged_value_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = with_a_rotten_value(&dir.path().join("moved"));
+    let shard = &engine.shards()[0];
+    let of_move = engine.copy_chunk(shard.id, shard.epoch, &key(3), 1).unwrap_err();
+    let engine = with_a_rotten_value(&dir.path().join("exported"));
+    let of_scan = engine.scan_expiring(&scan(KeyRange::new(key(3), key(4)), false)).unwrap_err();
+    for error in [of_move, of_scan] {
+        assert_eq!((error.kind(), error.key()), (ErrorKind::Corrupt, Some(&key(3)[..])));
+    }
+}

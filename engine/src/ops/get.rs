@@ -86,7 +86,7 @@ impl Core {
                 Some(Slot::Value(at)) if !self.store.value_log.is_at_hand(Location(at), &guard) => {
                     return Ok(TryGet::Cold);
                 }
-                Some(slot) => self.store.read_slot(key, slot, Access::Point, &guard)?,
+                Some(slot) => self.store.read_slot(key, slot, Access::AtHand, &guard)?,
                 None => None,
             }
         };

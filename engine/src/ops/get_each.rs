@@ -99,6 +99,10 @@ impl Core {
         let (mut later, mut buffer) = (Vec::new(), Vec::new());
         let (mut hits, mut misses) = (0, 0);
         for ((sought, key), number) in all.iter().zip(keys).zip(first..) {
+            let soon = all.get(number - first + 2).and_then(|soon| soon.entry);
+            if let Some(Slot::Value(at)) = soon.map(Entry::decode) {
+                self.store.value_log.prefetch_rest(Location(at));
+            }
             let slot = sought.entry.map(Entry::decode);
             let takes_long = || match slot {
                 Some(Slot::Value(at)) => {
@@ -110,7 +114,11 @@ impl Core {
                 later.push(number);
                 continue;
             }
-            let access = if sought.is_fetched { Access::Fetched } else { Access::Point };
+            let access = match (reads, sought.is_fetched) {
+                (false, _) => Access::AtHand,
+                (true, true) => Access::Fetched,
+                (true, false) => Access::Point,
+            };
             let view = match &slot {
                 Some(slot) => self.store.view_slot(key.as_ref(), slot, access, &mut buffer, &guard),
                 None => Ok(None),

@@ -21,7 +21,7 @@ use crate::options::Visibility;
 use crate::stats::Counters;
 use crate::sync::WordIndex;
 use crate::types::{KeyRange, Lsn};
-use crate::value_log::{Access, Location};
+use crate::value_log::{Access, Checksums, Location};
 
 /// Most entries that one chunk examines.
 const EXAMINED: usize = 1 << 16;
@@ -103,25 +103,26 @@ impl Core {
     /// The next part of a scan. One that meets an entry which cannot be read delivers what comes
     /// before it; the next one, which begins with it, is an error that names the key.
     pub(crate) fn scan(&self, options: &ScanOptions) -> Result<ScanChunk> {
-        self.scan_noting(options, None)
+        self.scan_noting(options, Checksums::Usual, None)
     }
 
     /// The same; `expiries` gets the time at which each entry expires (0: never).
     pub(crate) fn scan_noting(
         &self,
         options: &ScanOptions,
+        checksums: Checksums,
         mut expiries: Option<&mut Vec<u64>>,
     ) -> Result<ScanChunk> {
         let mut expired = Vec::new();
         let (mut chunk, mut lsn) =
-            self.scan_part(options, Some(&mut expired), expiries.as_deref_mut())?;
+            self.scan_part(options, checksums, Some(&mut expired), expiries.as_deref_mut())?;
         if !expired.is_empty() {
             match self.expire(expired)? {
                 Expired::Deleted(deleted) => lsn = lsn.max(deleted),
                 Expired::Hidden => {}
                 Expired::Stays => {
                     expiries.iter_mut().for_each(|expiries| expiries.clear());
-                    (chunk, lsn) = self.scan_part(options, None, expiries)?;
+                    (chunk, lsn) = self.scan_part(options, checksums, None, expiries)?;
                 }
             }
         }
@@ -135,6 +136,7 @@ impl Core {
     fn scan_part(
         &self,
         options: &ScanOptions,
+        checksums: Checksums,
         mut expired: Option<&mut Vec<Vec<u8>>>,
         mut expiries: Option<&mut Vec<u64>>,
     ) -> Result<(ScanChunk, Lsn)> {
@@ -144,6 +146,7 @@ impl Core {
         let mut full = false;
         let mut unreadable: Option<Vec<u8>> = None;
         let mut path = ScanPath::default();
+        path.reader.checksums = checksums;
         let way = (&options.range, options.reverse);
         let mut walked = self.walk(&options.range, options.reverse, |visited| {
             let Visited { shard, key, entry, guard, .. } = *visited;

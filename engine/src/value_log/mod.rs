@@ -72,7 +72,7 @@ pub(crate) use self::reclaim::SegmentUse;
 pub(crate) use self::record::{
     check_record, expiry_of_record, key_of_record, record_len, renew_record,
 };
-pub(crate) use self::scan_reader::ScanReader;
+pub(crate) use self::scan_reader::{Checksums, ScanReader};
 pub(crate) use self::segment::path_of as segment_path;
 pub(crate) use self::tail::Allocation;
 pub(crate) use self::tail_writer::TailWriter;

@@ -17,7 +17,7 @@ use super::ValueLog;
 use super::location::Location;
 use super::read_policy::{Access, ReadPath, WINDOW_RECORD_BYTES, decide};
 use super::record::{FORM_WORD, HEADER, Record, plain_len};
-use super::segment::Segment;
+use super::segment::{Segment, path_of};
 use super::seqlock;
 use crate::compression::{Packed, plain};
 use crate::error::{Error, Result};
@@ -26,6 +26,8 @@ use crate::types::Value;
 
 /// So much of a record is fetched before it is read: the processor sees by itself that the rest follows.
 const PREFETCHED: usize = 128;
+/// So much more where records of several keys are read one after the other.
+const PREFETCHED_LATER: usize = 1024;
 
 /// Longer values take some 0.1 ms to unpack, and more.
 const QUICKLY_UNPACKED_BYTES: usize = 64 << 10;
@@ -75,20 +77,20 @@ impl ValueLog {
         guard: &'a Guard,
     ) -> Result<(View<'a>, u64)> {
         let (segment, within) = self.locate(location)?;
-        let wrong = |what| {
-            segment.is_doubtful.store(true, Ordering::Relaxed);
-            self.lately.forget(location);
-            Error::corrupt(&segment.file.path(), within, what)
-        };
+        let wrong = |what| self.bad_record(location, what);
         if !is_base(segment, within, location) {
             let read = seqlock::read(self.words(location, guard), key, out);
             let (packed, expiry_ms) = read.map_err(wrong)?;
             return Ok((copied(out, 0..out.len(), packed).map_err(wrong)?, expiry_ms));
         }
-        // It comes from the disk, though it may be there by now.
-        let is_fetched = matches!(access, Access::Fetched);
+        let known_resident = match access {
+            // It comes from the disk, though it may be there by now.
+            Access::Fetched => Some(false),
+            Access::AtHand => Some(true),
+            Access::Point | Access::Scan(_) => None,
+        };
         let scan = match access {
-            Access::Point | Access::Fetched => None,
+            Access::Point | Access::AtHand | Access::Fetched => None,
             Access::Scan(reader) => {
                 let way = reader.arrive(location);
                 if reader.shown(location).is_some() {
@@ -99,7 +101,8 @@ impl ValueLog {
             }
         };
         let way = scan.as_ref().map(|(way, _)| *way);
-        let is_resident = || !is_fetched && self.base_is_resident(segment, within, location);
+        let is_resident =
+            || known_resident.unwrap_or_else(|| self.base_is_resident(segment, within, location));
         // Acquire: with the Release of who raises it; what lies below does not change any more.
         let base = u64::from(segment.base.load(Ordering::Acquire));
         // Relaxed: whoever lets the system read in advance says so before.
@@ -132,8 +135,7 @@ impl ValueLog {
             (ReadPath::RandomMapping | ReadPath::SequentialMapping, scan) => {
                 let sequential = path == ReadPath::SequentialMapping;
                 let bytes = self.bytes(location, sequential, guard);
-                let is_fetched = scan.is_some_and(|(_, reader)| reader.is_fetched);
-                let verify = is_doubtful || is_fetched;
+                let verify = is_doubtful || scan.is_some_and(|(_, reader)| reader.verifies());
                 if !verify {
                     return still(bytes, key, false, out).map_err(wrong);
                 }
@@ -151,6 +153,16 @@ impl ValueLog {
     #[inline]
     pub(crate) fn prefetch(&self, location: Location) {
         self.mapping.prefetch(location.offset(), PREFETCHED);
+    }
+
+    /// Asks for what follows [the beginning](Self::prefetch). For a record that is read next but one: the processor has
+    /// room for few such requests.
+    #[inline]
+    pub(crate) fn prefetch_rest(&self, location: Location) {
+        // Records do not begin with a line of the cache.
+        let bytes = (location.allocated() + location.offset() % 64) as usize;
+        let rest = bytes.saturating_sub(PREFETCHED).min(PREFETCHED_LATER);
+        self.mapping.prefetch(location.offset() + PREFETCHED as u64, rest);
     }
 
     /// A record is read soon. Has the processor fetch its beginning, or the disk all of it, and waits for neither;
@@ -224,7 +236,21 @@ impl ValueLog {
                 packed.unpack(value.bytes, &mut Vec::new()).map(|()| packed.plain_len())
             }
         });
-        value_len.map_err(|what| Error::corrupt(&segment.file.path(), within, what))
+        value_len.map_err(|what| self.bad_record(location, what))
+    }
+
+    /// The error for a damaged record. Whoever found it has brought it to memory, so from now on every read of its
+    /// segment is verified.
+    #[cold]
+    pub(crate) fn bad_record(&self, location: Location, what: &str) -> Error {
+        let number = self.segment_of(location);
+        if let Some(segment) = self.segment(number) {
+            // Relaxed: it orders nothing else; whoever hears of the error reads later.
+            segment.is_doubtful.store(true, Ordering::Relaxed);
+        }
+        self.lately.forget(location);
+        let path = self.disk.root().join(path_of(number));
+        Error::corrupt(&path, self.offset_in_segment(location), what)
     }
 
     pub(crate) fn is_above_base(&self, location: Location) -> bool {

@@ -18,6 +18,8 @@ pub(crate) const WINDOW_RECORD_BYTES: u64 = 2 * PAGE;
 pub(crate) enum Access<'a> {
     /// One key.
     Point,
+    /// One key whose record was just found [at hand](super::ValueLog::is_at_hand): the kernel is not asked again.
+    AtHand,
     /// One key whose record the disk has been [asked for](super::ValueLog::expect).
     Fetched,
     /// One of many keys in order.

@@ -201,12 +201,6 @@ impl ValueLog {
         read.map_err(|error| Error::io("read", segment.file.path(), &error))
     }
 
-    /// The error for a bad record.
-    pub(crate) fn bad_record(&self, location: Location, what: &str) -> Error {
-        let path = path_of(self.segment_of(location));
-        Error::corrupt(&self.disk.root().join(path), location.offset() % self.segment_bytes, what)
-    }
-
     /// Gives the blocks of free segments beyond `keep` back to the disk, `most` of them at most; answers how many.
     /// Their files stay as names without content, or go.
     pub(crate) fn trim(&self, keep: usize, most: usize) -> usize {

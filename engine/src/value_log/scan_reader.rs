@@ -38,7 +38,19 @@ pub(crate) struct ScanReader {
     /// A record was not in memory since somebody asked.
     pub(super) has_waited: bool,
     /// The next record was asked for ahead: it has its checksum verified wherever it is found.
-    pub(super) is_fetched: bool,
+    is_fetched: bool,
+    /// Which records it verifies.
+    pub(crate) checksums: Checksums,
+}
+
+/// Which base records have their checksum verified by a scan.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Checksums {
+    /// Those that any read would verify.
+    #[default]
+    Usual,
+    /// Those in memory too: for values that are stored again, under a new checksum that would hide their damage.
+    All,
 }
 
 /// Where a scan comes from.
@@ -93,6 +105,11 @@ impl ScanReader {
     #[inline]
     pub(crate) fn expect_fetched(&mut self, is_fetched: bool) {
         self.is_fetched = is_fetched;
+    }
+
+    /// Whether the next record is verified even if it is in memory.
+    pub(super) fn verifies(&self) -> bool {
+        self.is_fetched || self.checksums == Checksums::All
     }
 
     /// How much to read with a record, from one record or a window.

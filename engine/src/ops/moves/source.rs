@@ -17,6 +17,7 @@ use crate::index::Shard;
 use crate::options::{Durability, Visibility};
 use crate::space::LogHold;
 use crate::types::{KeyRange, Revision, ShardId};
+use crate::value_log::Checksums;
 
 impl Core {
     /// See [`Engine::hold_log`](crate::Engine::hold_log).
@@ -50,7 +51,7 @@ impl Core {
         let range = KeyRange::new(from, shard.range.end.clone());
         let options = ScanOptions { range, max_bytes, ..ScanOptions::default() };
         let mut expiries = Vec::new();
-        let chunk = self.scan_noting(&options, Some(&mut expiries))?;
+        let chunk = self.scan_noting(&options, Checksums::All, Some(&mut expiries))?;
         if expiries.iter().all(|expiry_ms| *expiry_ms == 0) {
             expiries.clear();
         }
