@@ -30,6 +30,7 @@ pub fn check_value(field: &str, value: &[u8]) -> Result<(), ApiError> {
 /// Refuses a frame with too many keys or too many bytes of them. A single bad key is not checked
 /// here: it fails by itself.
 pub fn check_batch_get(request: &v1::BatchGetRequest) -> Result<(), ApiError> {
+    check_routes(&request.routes)?;
     let bytes = request.keys.iter().map(bytes::Bytes::len).sum();
     check_batch("keys", request.keys.len(), bytes)
 }
@@ -37,6 +38,7 @@ pub fn check_batch_get(request: &v1::BatchGetRequest) -> Result<(), ApiError> {
 /// Refuses a frame with too many operations or too many bytes of keys and values. A single bad
 /// operation is not checked here: it fails by itself.
 pub fn check_batch_put(request: &v1::BatchPutRequest) -> Result<(), ApiError> {
+    check_routes(&request.routes)?;
     let bytes = request.operations.iter().map(operation_bytes).sum();
     check_batch("operations", request.operations.len(), bytes)?;
     let offsets = request.serial_offsets.len();
@@ -83,6 +85,11 @@ pub fn invalid(field: &str, how: &str) -> ApiError {
 pub fn unimplemented(feature: &str) -> ApiError {
     let message = format!("{feature} is not implemented in this release");
     ApiError::new(ErrorKind::Unimplemented, message).with_not_applied()
+}
+
+/// A server may look at each route for each key, and no key needs more than one.
+fn check_routes(routes: &[v1::RouteHint]) -> Result<(), ApiError> {
+    at_most("routes", routes.len(), MAX_BATCH_OPERATIONS, "in one frame")
 }
 
 fn check_batch(field: &str, count: usize, bytes: usize) -> Result<(), ApiError> {

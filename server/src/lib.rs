@@ -37,4 +37,5 @@ pub use config::{
 pub use error::{Error, Result};
 pub use opening::OnOpening;
 pub use server::{Registration, Server, StartOptions};
+pub use service::kv::BATCH_GET_MESSAGE_BYTES;
 pub use vmemkv_trace::SetLogFilter;

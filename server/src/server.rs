@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
+use tower::util::MapResponseLayer;
 use vmemkv_proto::FILE_DESCRIPTOR_SET;
 use vmemkv_proto::limits::HTTP2_FRAME_BYTES;
 use vmemkv_secure::{Guard, HttpListener, Wire};
@@ -24,7 +25,7 @@ use crate::error::{Error, Result};
 use crate::layers::CallLayer;
 use crate::node::Node;
 use crate::opening::{OnOpening, open_engine};
-use crate::service::kv::KvService;
+use crate::service::kv::{KvService, encoded};
 use crate::service::node::NodeService;
 use crate::service::node_admin::NodeAdminService;
 use crate::{health, http, incoming, registration, shutdown};
@@ -138,6 +139,7 @@ impl Server {
             .layer(Guard)
             .layer(judge)
             .layer(TraceLayer::new("vmemkv-server"))
+            .layer(MapResponseLayer::new(encoded::unwrap))
             .add_service(health_service)
             .add_optional_service(
                 v1.map(|service| service.max_decoding_message_size(SMALL_MESSAGE_BYTES)),

@@ -18,9 +18,10 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
-use vmemkv_proto::limits::{ANSWER_TARGET_BYTES, ENTRY_OVERHEAD_BYTES, HTTP2_FRAME_BYTES};
+use vmemkv_proto::limits::{ENTRY_OVERHEAD_BYTES, HTTP2_FRAME_BYTES};
 use vmemkv_proto::v1::kv_server::SERVICE_NAME;
 use vmemkv_proto::v1::{BatchGetRequest, BatchGetResponse, BatchGetResult, batch_get_result};
+use vmemkv_server::BATCH_GET_MESSAGE_BYTES;
 
 use crate::runner;
 
@@ -91,7 +92,7 @@ impl StreamingService<BatchGetRequest> for Frames {
 /// The messages that answer a frame.
 fn answers(value: &Bytes, frame: &BatchGetRequest) -> Vec<BatchGetResponse> {
     let keys = frame.keys.len();
-    let of_a_message = (ANSWER_TARGET_BYTES / (value.len() + ENTRY_OVERHEAD_BYTES)).max(1);
+    let of_a_message = (BATCH_GET_MESSAGE_BYTES / (value.len() + ENTRY_OVERHEAD_BYTES)).max(1);
     let result = || BatchGetResult { result: Some(batch_get_result::Result::Value(value.clone())) };
     let answer = |first: usize| {
         let end = keys.min(first + of_a_message);
@@ -118,6 +119,6 @@ mod tests {
             answers.iter().map(|answer| (answer.first, answer.results.len())).collect::<Vec<_>>()
         };
         assert_eq!(sizes(100), [(0, 64)]);
-        assert_eq!(sizes(16 << 10), [(0, 63), (63, 1)]);
+        assert_eq!(sizes(2 << 10), [(0, 63), (63, 1)]);
     }
 }

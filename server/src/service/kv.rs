@@ -13,7 +13,9 @@ mod checksum;
 mod delete_range;
 #[cfg(test)]
 mod deletes_test;
+pub(crate) mod encoded;
 mod frame_writer;
+mod get_answer;
 mod increment;
 mod info;
 mod pipeline;
@@ -38,6 +40,7 @@ use vmemkv_proto::{ApiError, v1};
 use vmemkv_secure::JudgedKv;
 
 use self::caller::Caller;
+pub use self::get_answer::BATCH_GET_MESSAGE_BYTES;
 use self::pipeline::Ordered;
 use super::TRANSPORT_MESSAGE_BYTES;
 use crate::metrics::Metrics;
@@ -121,14 +124,14 @@ impl Kv for KvService {
         self.answer(delete_range::delete_range(&self.node, request.into_inner()).await)
     }
 
-    type BatchGetStream = Ordered<v1::BatchGetResponse>;
+    type BatchGetStream = encoded::Placeholder<v1::BatchGetResponse>;
 
     async fn batch_get(
         &self,
         request: Request<Streaming<v1::BatchGetRequest>>,
     ) -> Result<Response<Self::BatchGetStream>, Status> {
         let caller = Caller::of(&self.node, &request);
-        Ok(Response::new(batch_get::serve(caller, request.into_inner())))
+        Ok(encoded::response(batch_get::serve(caller, request.into_inner())))
     }
 
     type BatchPutStream = Ordered<v1::BatchPutResponse>;

@@ -1,8 +1,11 @@
 //! BatchGet and BatchPut: order, parts, errors of single keys, limits.
 
+use std::os::unix::fs::FileExt as _;
+
 use bytes::Bytes;
 use prost::Message as _;
 use vmemkv_proto::v1;
+use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::v1::node_admin_client::NodeAdminClient;
 use vmemkv_proto::v1::{batch_get_result, batch_operation, batch_put_result};
 use vmemkv_proto::{ApiError, ErrorKind};
@@ -199,6 +202,12 @@ async fn frames_beyond_the_limits_are_refused() {
     assert_eq!(refused.kind, ErrorKind::InvalidArgument);
     assert!(refused.message.contains("4096"), "{refused}");
 
+    let routes = vec![v1::RouteHint::default(); 4097];
+    let get = v1::BatchGetRequest { routes: routes.clone(), ..Default::default() };
+    assert!(error(batch_get(&fixture, vec![get]).await).message.contains("routes"));
+    let put = v1::BatchPutRequest { routes, ..Default::default() };
+    assert!(error(batch_put(&fixture, vec![put]).await).message.contains("routes"));
+
     let large = vec![0; 3 << 20];
     let operations = vec![put_operation("a", large.clone()), put_operation("b", large)];
     let refused = error(batch_put(&fixture, vec![frame(1, operations)]).await);
@@ -297,4 +306,51 @@ async fn a_frame_waits_for_disk_space_once() {
         return;
     }
     panic!("the disk is never full");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_from_the_disk_and_from_memory_keep_their_order_and_damage_fails_alone() {
+    const VALUE_BYTES: usize = 20_000;
+    const DAMAGED: u8 = 77;
+    let Fixture { router, server, dir } = Fixture::start().await;
+    fill(&mut KvClient::new(channel(&server).await), "k", 200, VALUE_BYTES).await;
+    server.shutdown().await.unwrap();
+    let mut damaged = 0;
+    for entry in std::fs::read_dir(dir.path().join("data/t2")).unwrap() {
+        let path = entry.unwrap().path();
+        let file = std::fs::File::options().write(true).open(&path).unwrap();
+        let bytes = std::fs::read(&path).unwrap();
+        if let Some(line) = bytes.chunks(64).position(|line| line == [DAMAGED; 64]) {
+            file.write_all_at(&[0], 64 * line as u64).unwrap();
+            damaged += 1;
+        }
+        file.sync_all().unwrap();
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    }
+    assert_eq!(damaged, 1);
+    let server = Server::start(config(dir.path(), &router)).await.unwrap();
+    ready(&server).await;
+    let fixture = Fixture { router, server, dir };
+    let name = |number: u8| format!("k{number:05}");
+    // A scan finds the damage even on a file system that keeps everything in memory.
+    let scan = v1::ScanRequest { start: name(DAMAGED).into(), limit: 1, ..Default::default() };
+    let mut scanned = fixture.client().await.scan(scan).await.unwrap().into_inner();
+    assert_eq!(scanned.message().await.unwrap_err().code(), tonic::Code::DataLoss);
+    // The first frame brings every third value to memory.
+    for step in [3, 1] {
+        let numbers = (0..210).step_by(step);
+        let answers = batch_get(&fixture, vec![keys(1, numbers.clone().map(name))]).await.unwrap();
+        let results: Vec<_> = answers.into_iter().flat_map(|answer| answer.results).collect();
+        assert_eq!(results.len(), numbers.len());
+        for (number, result) in numbers.zip(results) {
+            let is_right = match result.result.unwrap() {
+                batch_get_result::Result::Value(value) => value == vec![number; VALUE_BYTES],
+                batch_get_result::Result::Missing(_) => number >= 200,
+                batch_get_result::Result::Error(error) => {
+                    (number, ApiError::from(error).kind) == (DAMAGED, ErrorKind::DataLoss)
+                }
+            };
+            assert!(is_right, "key {number}");
+        }
+    }
 }

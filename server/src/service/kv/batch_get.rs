@@ -2,9 +2,9 @@
 //!
 //! Invariants: results come in the order of the keys, a failing key fails itself only; what is held
 //! of an answer is bounded, however large the values are; keys that need the disk are read
-//! together, a bounded number at a time.
+//! together, a bounded number at a time; no message leaves unless the lease lasted after its values were read.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,13 +16,13 @@ use tonic::{Status, Streaming};
 use vmemkv_engine::Engine;
 use vmemkv_proto::check::{check_batch_get, check_key};
 use vmemkv_proto::limits::ANSWER_TARGET_BYTES;
-use vmemkv_proto::v1::batch_get_result;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_secure::Role;
-use vmemkv_trace::Trace;
+use vmemkv_trace::{Timed, Trace};
 
-use super::caller::{Caller, Stop};
-use super::frame_writer::{FrameWriter, SLICE};
+use super::caller::{Caller, Gone, Stop};
+use super::frame_writer::SLICE;
+use super::get_answer::GetAnswer;
 use super::pipeline::{Ordered, answer_frames};
 use super::read::{self, Read};
 use crate::ownership::Admission;
@@ -32,152 +32,198 @@ const WINDOW_MAX: usize = 16;
 /// Keys that are read together; then other tasks get a turn.
 const KEYS_PER_TURN: usize = 256;
 
-/// Answers the frames of a stream.
-pub(super) fn serve(
-    caller: Caller,
-    frames: Streaming<v1::BatchGetRequest>,
-) -> Ordered<v1::BatchGetResponse> {
+/// Answers the frames of a stream, with messages that are [encoded](super::encoded).
+pub(super) fn serve(caller: Caller, frames: Streaming<v1::BatchGetRequest>) -> Ordered<Bytes> {
     let check = |frame: &v1::BatchGetRequest| check_batch_get(frame).map(|()| frame.keys.len());
     answer_frames(caller, frames, check, |caller, frame, out| {
         // Reads need no order among frames: but for the admission all of it is the rest.
-        let begun = begin(&caller);
-        ready(begun.map(|begun| answer(caller, begun, frame, out)).map_err(Stop::from))
+        ready(FrameReader::admit(caller, &frame, out).map(|reader| reader.run(frame)))
     })
 }
 
-/// What a frame is read with.
-fn begin(caller: &Caller) -> Result<(Admission, Arc<Engine>), ApiError> {
-    Ok((caller.node.ownership.admit()?, caller.node.engine()?))
-}
-
-async fn answer(
+/// One frame while it is answered.
+struct FrameReader {
     caller: Caller,
-    begun: (Admission, Arc<Engine>),
-    frame: v1::BatchGetRequest,
-    out: Sender<Result<v1::BatchGetResponse, Status>>,
-) {
-    match read_frame(&caller, begun, frame, out.clone()).await {
-        Ok(()) => {}
-        Err(Stop::Gone) => caller.count_gone(),
-        Err(Stop::Failed(error)) => caller.fail(&out, &error).await,
-    }
+    admission: Admission,
+    engine: Arc<Engine>,
+    answer: GetAnswer,
+    /// Keys that have failed their check and are not answered yet, by their place in the frame.
+    refused: BTreeMap<usize, ApiError>,
+    out: Sender<Result<Bytes, Status>>,
+    timed: Timed,
+    flushed: Instant,
+    /// The longest value so far.
+    largest_bytes: usize,
+    /// All values of this turn.
+    turn_bytes: usize,
 }
 
-async fn read_frame(
-    caller: &Caller,
-    (admission, engine): (Admission, Arc<Engine>),
-    frame: v1::BatchGetRequest,
-    out: Sender<Result<v1::BatchGetResponse, Status>>,
-) -> Result<(), Stop> {
-    let node = &caller.node;
-    let mut writer = FrameWriter::new(frame.id, frame.keys.len(), out);
-    let (keys, routes) = (frame.keys, frame.routes);
-    // Not one for each key: there may be thousands.
-    let _reading = Trace::current().phase("read").with_keys(keys.len());
-    let mut sizes = Sizes::default();
-    let mut at = 0;
-    let mut turn = KEYS_PER_TURN;
-    // Of the keys from `at` on: what an earlier turn has left is not checked, nor counted, again.
-    let mut checked = VecDeque::new();
-    let mut answered = Instant::now();
-    while at < keys.len() {
-        // Messages leave meanwhile, perhaps to a slow reader.
-        node.ownership.require_lease()?;
-        if at > 0 {
-            caller.check()?;
-            tokio::task::yield_now().await;
+impl FrameReader {
+    fn admit(
+        caller: Caller,
+        frame: &v1::BatchGetRequest,
+        out: Sender<Result<Bytes, Status>>,
+    ) -> Result<Self, Stop> {
+        Ok(Self {
+            admission: caller.node.ownership.admit()?,
+            engine: caller.node.engine()?,
+            caller,
+            answer: GetAnswer::new(frame.id, frame.keys.len()),
+            refused: BTreeMap::new(),
+            out,
+            timed: Timed::frame(frame.keys.len()),
+            flushed: Instant::now(),
+            largest_bytes: 0,
+            turn_bytes: 0,
+        })
+    }
+
+    async fn run(mut self, frame: v1::BatchGetRequest) {
+        match self.read_frame(&frame).await {
+            Ok(()) => {}
+            Err(Stop::Gone) => self.caller.count_gone(),
+            Err(Stop::Failed(error)) => self.caller.fail(&self.out, &error).await,
         }
-        let some = &keys[at..keys.len().min(at + turn)];
-        let unchecked = some.get(checked.len()..).unwrap_or_default();
-        checked.extend(unchecked.iter().map(|key| check(caller, &admission, key, &routes)));
-        let mut all = read::read_some(node, &engine, some, ANSWER_TARGET_BYTES);
-        // They may have been read after its end.
-        node.ownership.require_lease()?;
-        for (read, checked) in all.iter_mut().zip(&checked) {
-            if let Err(error) = checked {
-                *read = Read::Done(Err(error.clone()));
+    }
+
+    async fn read_frame(&mut self, frame: &v1::BatchGetRequest) -> Result<(), Stop> {
+        // Not one for each key: there may be thousands.
+        let _reading = Trace::current().phase("read").with_keys(frame.keys.len());
+        let keys = &frame.keys;
+        let (mut checked, mut turn) = (0, KEYS_PER_TURN);
+        while self.answer.results() < keys.len() {
+            let at = self.answer.results();
+            if at > 0 {
+                self.caller.check()?;
+                tokio::task::yield_now().await;
             }
-        }
-        sizes.lately = 0;
-        let mut next = 0;
-        while next < all.len() {
-            match std::mem::replace(&mut all[next], Read::Later) {
-                Read::Done(value) => {
-                    push(&mut writer, value, &mut sizes).await?;
-                    next += 1;
+            let end = keys.len().min(at + turn);
+            // What an earlier turn has left is not checked, nor counted, again.
+            while checked < end {
+                if let Err(error) = self.check(&keys[checked], &frame.routes) {
+                    self.refused.insert(checked, error);
                 }
-                Read::Left => break,
+                checked += 1;
+            }
+            let waiting = self.read_at_hand(&keys[at..end]);
+            self.caller.node.ownership.require_lease()?;
+            self.send().await?;
+            self.read_waiting(keys, waiting).await?;
+            turn = keys_of_turn(self.answer.results() - at, self.turn_bytes);
+        }
+        self.answer.finish();
+        self.send().await
+    }
+
+    fn check(&self, key: &[u8], routes: &[v1::RouteHint]) -> Result<(), ApiError> {
+        check_key("keys", key)?;
+        self.caller.access.key(Role::Read, key)?;
+        self.admission.check_key_of_frame(key, routes)
+    }
+
+    /// Begins a turn: reads what needs no waiting, up to [`ANSWER_TARGET_BYTES`] of values. They go straight into
+    /// the answer, up to the first key that fails or must wait; returns what has become of the others.
+    fn read_at_hand(&mut self, keys: &[Bytes]) -> VecDeque<Read> {
+        let (mut answered, mut end, mut bytes) = (0, keys.len(), 0);
+        let (first, mut held) = (self.answer.results(), Vec::new());
+        self.engine.try_get_each(keys, |place, found| {
+            if self.refused.contains_key(&(first + place)) {
+                return;
+            }
+            let length = found.as_ref().map_or(0, |value| value.map_or(0, <[u8]>::len));
+            if bytes > 0 && bytes + length > ANSWER_TARGET_BYTES {
+                end = end.min(place);
+            }
+            if place >= end {
+                return;
+            }
+            bytes += length;
+            self.largest_bytes = self.largest_bytes.max(length);
+            match found {
+                Ok(value) if place == answered => {
+                    self.answer.push(value);
+                    answered += 1;
+                }
+                Ok(value) => held.push((place, Ok(value.map(Bytes::copy_from_slice)))),
+                Err(error) => held.push((place, Err(read::failed(&self.caller.node, &error)))),
+            }
+        });
+        self.turn_bytes = bytes;
+        let refusals = (answered..end).map(|place| self.refused.remove(&(first + place)));
+        let mut waiting: VecDeque<Read> = refusals
+            .map(|refusal| refusal.map_or(Read::Later, |error| Read::Done(Err(error))))
+            .collect();
+        for (place, found) in held {
+            waiting[place - answered] = Read::Done(found);
+        }
+        waiting
+    }
+
+    /// Ends a turn: answers the next of the frame's `keys`, of which `waiting` tells.
+    async fn read_waiting(
+        &mut self,
+        keys: &[Bytes],
+        mut waiting: VecDeque<Read>,
+    ) -> Result<(), Stop> {
+        while let Some(next) = waiting.front() {
+            match next {
+                Read::Done(Ok(value)) => self.answer.push(value.as_deref()),
+                Read::Done(Err(error)) => self.answer.push_error(error),
                 Read::Later => {
-                    if answered.elapsed() >= SLICE {
-                        writer.flush().await?;
-                        answered = Instant::now();
-                    }
-                    caller.check()?;
-                    // Small values wait together; of large ones only a few are held.
-                    let window = (ANSWER_TARGET_BYTES / sizes.largest.max(1)).clamp(1, WINDOW_MAX);
-                    let fits = |place: &usize| !matches!(all[*place], Read::Left);
-                    let is_later = |place: &usize| matches!(all[*place], Read::Later);
-                    let places = (next..all.len()).take_while(fits).filter(is_later);
-                    let together: Vec<usize> = places.take(window).collect();
-                    let reads =
-                        together.iter().map(|place| read::read(node, &engine, &some[*place]));
-                    for (place, value) in together.iter().zip(join_all(reads).await) {
-                        all[*place] = Read::Done(value);
-                    }
-                    node.ownership.require_lease()?;
+                    self.wait_for_some(&keys[self.answer.results()..], &mut waiting).await?;
+                    continue;
                 }
             }
+            waiting.pop_front();
+            self.send().await?;
         }
-        at += next;
-        checked.drain(..next);
-        turn = keys_of_turn(next, sizes.lately);
+        Ok(())
     }
-    drop(admission);
-    node.ownership.require_lease()?;
-    Ok(writer.finish().await?)
-}
 
-/// Lengths of values, in bytes.
-#[derive(Default)]
-struct Sizes {
-    /// The longest of the frame so far.
-    largest: usize,
-    /// All of this turn.
-    lately: usize,
+    /// Reads the first few of `keys` that are still to be read, side by side.
+    async fn wait_for_some(
+        &mut self,
+        keys: &[Bytes],
+        waiting: &mut VecDeque<Read>,
+    ) -> Result<(), Stop> {
+        if self.flushed.elapsed() >= SLICE {
+            self.answer.flush();
+            self.send().await?;
+            self.flushed = Instant::now();
+        }
+        self.caller.check()?;
+        // Small values wait together; of large ones only a few are held.
+        let window = (ANSWER_TARGET_BYTES / self.largest_bytes.max(1)).clamp(1, WINDOW_MAX);
+        let is_later = |place: &usize| matches!(waiting[*place], Read::Later);
+        let places: Vec<usize> = (0..waiting.len()).filter(is_later).take(window).collect();
+        let (node, engine) = (&self.caller.node, &self.engine);
+        let all =
+            join_all(places.iter().map(|place| read::read(node, engine, &keys[*place]))).await;
+        for (place, found) in places.into_iter().zip(all) {
+            if let Ok(Some(value)) = &found {
+                self.largest_bytes = self.largest_bytes.max(value.len());
+                self.turn_bytes += value.len();
+            }
+            waiting[place] = Read::Done(found);
+        }
+        Ok(node.ownership.require_lease()?)
+    }
+
+    /// Sends the messages that are whole; waits if the caller does not read.
+    async fn send(&mut self) -> Result<(), Stop> {
+        while let Some(message) = self.answer.take() {
+            self.caller.node.ownership.require_lease()?;
+            self.timed.answered();
+            self.out.send(Ok(message)).await.map_err(|_| Gone)?;
+        }
+        Ok(())
+    }
 }
 
 /// How many keys to read in a turn, if so many of the last one had so many bytes: more than there is room for would be
 /// read again.
 fn keys_of_turn(keys: usize, bytes: usize) -> usize {
     (ANSWER_TARGET_BYTES * keys / bytes.max(1)).clamp(1, KEYS_PER_TURN)
-}
-
-async fn push(
-    writer: &mut FrameWriter<v1::BatchGetResult>,
-    value: Result<Option<Bytes>, ApiError>,
-    sizes: &mut Sizes,
-) -> Result<(), Stop> {
-    let result = match value {
-        Ok(Some(value)) => {
-            sizes.largest = sizes.largest.max(value.len());
-            sizes.lately += value.len();
-            batch_get_result::Result::Value(value)
-        }
-        Ok(None) => batch_get_result::Result::Missing(true),
-        Err(error) => return Ok(writer.push_error(&error).await?),
-    };
-    Ok(writer.push(v1::BatchGetResult { result: Some(result) }).await?)
-}
-
-fn check(
-    caller: &Caller,
-    admission: &Admission,
-    key: &[u8],
-    routes: &[v1::RouteHint],
-) -> Result<(), ApiError> {
-    check_key("keys", key)?;
-    caller.access.key(Role::Read, key)?;
-    admission.check_key_of_frame(key, routes)
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ pub(super) async fn begin(
 /// A frame whose last operations have been applied, and are not known to be durable yet.
 struct Applied {
     engine: Arc<Engine>,
-    writer: FrameWriter<v1::BatchPutResult>,
+    writer: FrameWriter,
     outcomes: Vec<Outcome>,
     /// Of an atomic frame: the operation whose condition did not hold.
     refused_by: Option<usize>,

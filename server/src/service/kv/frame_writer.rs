@@ -1,4 +1,4 @@
-//! The answer to one batch frame, sent in messages of bounded size.
+//! The answer to one frame of BatchPut, sent in messages of bounded size.
 //!
 //! Invariants: results go out in the order they are given; a message holds at most
 //! [`ANSWER_TARGET_BYTES`], unless a single result is larger; the last one, and no other, says
@@ -11,7 +11,7 @@ use tokio::sync::mpsc::Sender;
 use tonic::Status;
 use vmemkv_proto::limits::{ANSWER_TARGET_BYTES, ENTRY_OVERHEAD_BYTES};
 use vmemkv_proto::status::ErrorBudget;
-use vmemkv_proto::v1::{batch_get_result, batch_put_result};
+use vmemkv_proto::v1::batch_put_result;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_trace::Timed;
 
@@ -21,39 +21,31 @@ use super::caller::Gone;
 /// wait for a busy disk, so that thousands take longer than their caller waits for a word.
 pub(super) const SLICE: Duration = Duration::from_millis(500);
 
-/// One result of a frame, and the message that carries it.
-pub(super) trait FrameResult: Send + Sized + 'static {
-    /// The message.
-    type Answer: Send + 'static;
-    /// The bytes that it adds to a message, at most.
-    fn size(&self) -> usize;
-    /// The message with these results.
-    fn answer(id: u64, first: u64, results: Vec<Self>, done: bool) -> Self::Answer;
-    /// The result that says `error`.
-    fn of_error(error: v1::Error) -> Self;
-}
-
 /// Collects results and sends them.
-pub(super) struct FrameWriter<R: FrameResult> {
+pub(super) struct FrameWriter {
     id: u64,
     first: u64,
     bytes: usize,
-    results: Vec<R>,
+    results: Vec<v1::BatchPutResult>,
     errors: ErrorBudget,
     timed: Timed,
-    out: Sender<Result<R::Answer, Status>>,
+    out: Sender<Result<v1::BatchPutResponse, Status>>,
 }
 
-impl<R: FrameResult> FrameWriter<R> {
+impl FrameWriter {
     /// The answer to the frame `id` with so many operations.
-    pub(super) fn new(id: u64, operations: usize, out: Sender<Result<R::Answer, Status>>) -> Self {
+    pub(super) fn new(
+        id: u64,
+        operations: usize,
+        out: Sender<Result<v1::BatchPutResponse, Status>>,
+    ) -> Self {
         let (errors, timed) = (ErrorBudget::new(), Timed::frame(operations));
         Self { id, first: 0, bytes: 0, results: Vec::new(), errors, timed, out }
     }
 
     /// Adds a result; waits only if a message is full and the caller does not read.
-    pub(super) async fn push(&mut self, result: R) -> Result<(), Gone> {
-        let size = result.size();
+    pub(super) async fn push(&mut self, result: v1::BatchPutResult) -> Result<(), Gone> {
+        let size = size_of_result(&result);
         if !self.results.is_empty() && self.bytes + size > ANSWER_TARGET_BYTES {
             self.send(false).await?;
         }
@@ -64,8 +56,8 @@ impl<R: FrameResult> FrameWriter<R> {
 
     /// Adds an error as a result.
     pub(super) async fn push_error(&mut self, error: &ApiError) -> Result<(), Gone> {
-        let error = self.errors.encode(error);
-        self.push(R::of_error(error)).await
+        let result = Some(batch_put_result::Result::Error(self.errors.encode(error)));
+        self.push(v1::BatchPutResult { result, existed: false }).await
     }
 
     /// Sends what there is, if anything.
@@ -84,7 +76,7 @@ impl<R: FrameResult> FrameWriter<R> {
     async fn send(&mut self, done: bool) -> Result<(), Gone> {
         let results = std::mem::take(&mut self.results);
         let count = results.len() as u64;
-        let answer = R::answer(self.id, self.first, results, done);
+        let answer = v1::BatchPutResponse { id: self.id, first: self.first, results, done };
         self.first += count;
         self.bytes = 0;
         self.timed.answered();
@@ -92,59 +84,31 @@ impl<R: FrameResult> FrameWriter<R> {
     }
 }
 
-impl FrameResult for v1::BatchGetResult {
-    type Answer = v1::BatchGetResponse;
-
-    fn size(&self) -> usize {
-        let body = match &self.result {
-            Some(batch_get_result::Result::Value(value)) => value.len(),
-            Some(batch_get_result::Result::Error(error)) => error.encoded_len(),
-            _ => 0,
-        };
-        body + ENTRY_OVERHEAD_BYTES
-    }
-
-    fn answer(id: u64, first: u64, results: Vec<Self>, done: bool) -> v1::BatchGetResponse {
-        v1::BatchGetResponse { id, first, results, done }
-    }
-
-    fn of_error(error: v1::Error) -> Self {
-        Self { result: Some(batch_get_result::Result::Error(error)) }
-    }
-}
-
-impl FrameResult for v1::BatchPutResult {
-    type Answer = v1::BatchPutResponse;
-
-    fn size(&self) -> usize {
-        let body = match &self.result {
-            Some(batch_put_result::Result::NotApplied(not)) => {
-                not.current.as_ref().map_or(0, bytes::Bytes::len)
-            }
-            Some(batch_put_result::Result::Error(error)) => error.encoded_len(),
-            _ => 0,
-        };
-        body + ENTRY_OVERHEAD_BYTES
-    }
-
-    fn answer(id: u64, first: u64, results: Vec<Self>, done: bool) -> v1::BatchPutResponse {
-        v1::BatchPutResponse { id, first, results, done }
-    }
-
-    fn of_error(error: v1::Error) -> Self {
-        Self { result: Some(batch_put_result::Result::Error(error)), existed: false }
-    }
+/// The bytes that a result adds to a message, at most.
+fn size_of_result(result: &v1::BatchPutResult) -> usize {
+    let body = match &result.result {
+        Some(batch_put_result::Result::NotApplied(not)) => {
+            not.current.as_ref().map_or(0, bytes::Bytes::len)
+        }
+        Some(batch_put_result::Result::Error(error)) => error.encoded_len(),
+        _ => 0,
+    };
+    body + ENTRY_OVERHEAD_BYTES
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn value(bytes: usize) -> v1::BatchGetResult {
-        v1::BatchGetResult { result: Some(batch_get_result::Result::Value(vec![1; bytes].into())) }
+    fn value(bytes: usize) -> v1::BatchPutResult {
+        let not = v1::NotApplied { current: Some(vec![1; bytes].into()), refused_by: None };
+        v1::BatchPutResult {
+            result: Some(batch_put_result::Result::NotApplied(not)),
+            existed: true,
+        }
     }
 
-    async fn answers(sizes: &[usize]) -> Vec<v1::BatchGetResponse> {
+    async fn answers(sizes: &[usize]) -> Vec<v1::BatchPutResponse> {
         let (out, mut answers) = tokio::sync::mpsc::channel(64);
         let mut writer = FrameWriter::new(9, sizes.len(), out);
         for size in sizes {
@@ -195,7 +159,7 @@ mod tests {
     async fn a_caller_that_has_gone_is_noticed() {
         let (out, answers) = tokio::sync::mpsc::channel(1);
         drop(answers);
-        let writer = FrameWriter::<v1::BatchGetResult>::new(1, 0, out);
+        let writer = FrameWriter::new(1, 0, out);
         assert_eq!(writer.finish().await, Err(Gone));
     }
 }

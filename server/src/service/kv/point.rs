@@ -26,7 +26,7 @@ pub(super) async fn get(
     drop(looking);
     let value = match now {
         Read::Done(value) => value?,
-        Read::Later | Read::Left => {
+        Read::Later => {
             let _waiting = trace.phase("wait for disk or log");
             read::read(node, &engine, &request.key).await?
         }
