@@ -75,7 +75,7 @@ pub(crate) struct Overwritten {
 /// Where the device bytes come from, as the engine counts them.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Written {
-    /// Of the log, whole pages: a group ends within one, which the next group writes again.
+    /// Records of the log, with the fillers that end its groups with a page on a full disk.
     pub(crate) log_bytes: u64,
     /// New records of the value log.
     pub(crate) value_bytes: u64,
@@ -99,7 +99,7 @@ impl Written {
         let stats = engine.stats();
         let (counters, log) = (stats.counters, stats.wal);
         Self {
-            log_bytes: log.bytes + 4096 * log.fsyncs,
+            log_bytes: log.bytes,
             value_bytes: (counters.puts - counters.updates_in_place) * record_bytes,
             copied_bytes: counters.defragment_copied_bytes,
             index_bytes: counters.checkpoint_index_bytes,
