@@ -53,14 +53,14 @@ fn assert_named(output: &Output) {
 }
 
 #[test]
-fn a_lost_page_of_a_mapping_is_named_and_ends_the_process() {
+fn c15_a_lost_page_of_a_mapping_is_named_and_ends_the_process() {
     if let Some(dir) = child_dir() {
         let engine = cut_engine(&dir, ReadPolicy::Random);
         println!("{:?}", engine.get(b"b"));
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    assert_named(&child("a_lost_page_of_a_mapping_is_named_and_ends_the_process", dir.path()));
+    assert_named(&child("c15_a_lost_page_of_a_mapping_is_named_and_ends_the_process", dir.path()));
 }
 
 #[test]

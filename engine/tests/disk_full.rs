@@ -47,7 +47,7 @@ impl Bench {
 
 /// A full disk refuses what needs new space, leaves no trace, and writes resume by themselves.
 #[test]
-fn a_full_value_log_leaves_no_trace_and_writes_resume() {
+fn c01_a_full_value_log_leaves_no_trace_and_writes_resume() {
     watchdog("full value log", 60, || {
         let bench = bench();
         let engine = &bench.engine;
@@ -159,7 +159,7 @@ fn ff26_a_failed_log_sync_makes_the_engine_read_only() {
 /// the next if a sync failed) has everything; attempt numbers are not used twice, and the files
 /// of failed attempts do not pile up.
 #[test]
-fn f20_f27_a_checkpoint_that_fails_at_any_step() {
+fn f20_f27_b18_a_checkpoint_that_fails_at_any_step() {
     let steps: &[(&str, Io, &str)] = &[
         ("sync of the value log", Io::Sync, "t2/"),
         ("name of a value segment", Io::SyncDir, "t2"),

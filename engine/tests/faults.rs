@@ -351,7 +351,7 @@ fn every_sync_fails_in_turn() {
 /// The log has no room for the record of a split. Nothing of it stays behind: asked for again with room
 /// on the disk, it is done.
 #[test]
-fn s2_a_split_that_a_full_disk_stops_does_not_stay_stuck() {
+fn s02_a_split_that_a_full_disk_stops_does_not_stay_stuck() {
     watchdog("S2", 60, || {
         let mut run = Faulty::new("a split on a full disk".into());
         run.open();

@@ -139,7 +139,7 @@ fn newer_format_versions_are_refused_and_nothing_is_changed() {
 }
 
 #[test]
-fn broken_files_are_named() {
+fn c04_broken_files_are_named() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("d");
     let engine = open(&data).unwrap();

@@ -68,7 +68,7 @@ fn lesson_29_30_74_repeated_checkpoints_extend_what_is_durable() {
 
 /// Reorganize does one cycle and ends, whatever writers do (a loop until empty never returned).
 #[test]
-fn lesson_r14_48_jobs_end_and_writers_go_on() {
+fn b23_lesson_r14_48_jobs_end_and_writers_go_on() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(&dir.path().join("data"), &Options::for_tests());
     let stop = AtomicBool::new(false);
@@ -106,7 +106,7 @@ fn lesson_r14_48_jobs_end_and_writers_go_on() {
 
 /// A value read or scanned during updates is one version, with no checkpoint to help.
 #[test]
-fn lesson_42_43_values_are_never_torn() {
+fn b01_b09_lesson_42_43_values_are_never_torn() {
     let dir = tempfile::tempdir().unwrap();
     // Values that are written once are never changed in place.
     let options = Options { write_once_bytes: usize::MAX, ..Options::for_tests() };
@@ -170,7 +170,7 @@ fn lesson_62_to_70_a_restart_brings_the_last_state() {
 
 /// Replay of more keys than an append region holds merges by itself: there are no jobs yet.
 #[test]
-fn lesson_71_recovery_with_a_small_append_region() {
+fn c06_lesson_71_recovery_with_a_small_append_region() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let options = Options { wal_segment_bytes: 1 << 20, ..Options::for_tests() };

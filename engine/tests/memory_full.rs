@@ -87,7 +87,7 @@ fn a_refused_insert_writes_nothing() {
 }
 
 #[test]
-fn inserts_are_refused_until_a_reorganize_has_freed_some() {
+fn c16_inserts_are_refused_until_a_reorganize_has_freed_some() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path(), options());
     let mut keys = fill(&engine);

@@ -160,7 +160,7 @@ fn revisions_grow_over_splits_and_merges() {
 }
 
 #[test]
-fn an_operation_is_executed_once() {
+fn s01_an_operation_is_executed_once() {
     watchdog("once", 60, || {
         let bench = filled(small());
         let first = split(77, 1, b"k0050", [2, 3], 2);

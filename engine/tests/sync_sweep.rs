@@ -326,13 +326,13 @@ fn folders() -> Folders {
 }
 
 #[test]
-fn a_power_cut_at_every_sync() {
+fn c10_c11_a_power_cut_at_every_sync() {
     cut_at_every_sync("power cut at every sync", Log::Short, 6);
 }
 
 /// What is left of older records in a file that is used again is never taken for new ones.
 #[test]
-fn a_power_cut_at_every_sync_of_a_recycled_log() {
+fn c08_c14_a_power_cut_at_every_sync_of_a_recycled_log() {
     cut_at_every_sync("power cut at every sync, recycled log", Log::Recycled, 4);
 }
 
@@ -368,7 +368,7 @@ fn cut_at_every_sync(name: &str, log: Log, phases: usize) {
 }
 
 #[test]
-fn a_power_cut_at_every_sync_of_a_recovery() {
+fn c07_a_power_cut_at_every_sync_of_a_recovery() {
     let seed = seed("power cut in recovery");
     watchdog("power cut in recovery", 300, || {
         let mut images = folders();

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod chaos_broken;
+mod dev_split_crashes;
 mod merge_crashes;
 mod move_crashes;
 mod split_crashes;

@@ -24,7 +24,7 @@ const VMEMKV: &str = env!("CARGO_BIN_EXE_vmemkv-under-test");
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Where the router ends, in the order of a split.
-const IN_ROUTER: [&str; 7] = [
+pub(crate) const IN_ROUTER: [&str; 7] = [
     "split.begin",
     "split.begin.logged",
     "split.begun",
@@ -34,7 +34,7 @@ const IN_ROUTER: [&str; 7] = [
     "split.ended",
 ];
 /// Where the server ends.
-const IN_SERVER: [&str; 6] = [
+pub(crate) const IN_SERVER: [&str; 6] = [
     "split.ordered",
     "split.executed",
     "split.answer",

@@ -48,7 +48,7 @@ impl Drop for StopOnDrop<'_> {
 /// F1. Rule: the base rises only after every writer that may have looked before has let go of its
 /// stripe. So whoever holds a stripe never finds its place below the base.
 #[test]
-fn f01_the_base_waits_for_whoever_holds_a_stripe() {
+fn f01_b05_b08_the_base_waits_for_whoever_holds_a_stripe() {
     let Bench { core, dir, .. } = bench();
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -145,7 +145,7 @@ fn key_stripe(word: WordIndex) -> u32 {
 /// Rules: a freeze passes every stripe before it merges; `checkpoint_lsn` is from before the freeze;
 /// `freeze_lsn` is from behind the pass.
 #[test]
-fn a_checkpoint_has_what_was_written_while_it_froze() {
+fn c03_a_checkpoint_has_what_was_written_while_it_froze() {
     for value in [Some(&b"inline"[..]), Some(&[7; 300]), None] {
         for key in [&b"sorted"[..], b"recent", b"new"] {
             let Bench { core, disk, dir } = bench();

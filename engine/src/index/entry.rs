@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_of_up_to_eight_bytes_is_legal() {
+    fn c17_every_value_of_up_to_eight_bytes_is_legal() {
         for byte in [0u8, 1, 0x7f, 0xff] {
             for len in 0..=8usize {
                 let value = vec![byte; len];

@@ -19,7 +19,7 @@ use crate::types::{InstanceId, KeyRange, Lsn, ShardId};
 
 /// Two keys under one sequence lock, a writer each, two readers.
 #[test]
-fn explore_an_entry_is_whole() {
+fn explore_b06_b22_b10_an_entry_is_whole() {
     explore("cell", 2000, || {
         #[derive(Default)]
         struct Two {
@@ -209,7 +209,7 @@ fn structural(schedules: usize, name: &str, work: impl Fn(&Small) + Copy + Send 
 }
 
 #[test]
-fn explore_a_freeze_against_put_get_and_scan() {
+fn explore_b15_a_freeze_against_put_get_and_scan() {
     structural(400, "freeze", |small| {
         let shard = small.table.load_full().shards()[0].clone();
         (0..2).for_each(|_| small.reorganize(&shard));

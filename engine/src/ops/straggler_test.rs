@@ -169,7 +169,7 @@ fn change_meets_a_straggler(change: Change, key: &[u8], value: Option<&[u8]>) {
 }
 
 #[test]
-fn f13_f14_f15_a_straggler_over_a_split_or_merge() {
+fn f13_f14_f15_s03_a_straggler_over_a_split_or_merge() {
     for change in [Change::Split, Change::Merge] {
         for value in [Some(&b"inline"[..]), Some(&[7; 300]), None] {
             for key in [&b"as"[..], b"ar", b"an", b"zs", b"zr", b"zn"] {

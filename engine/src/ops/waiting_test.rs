@@ -74,7 +74,7 @@ fn fill_ring(core: &Core, mut used: usize) -> Vec<Permit<'_>> {
 /// The log stands still until its ring is full, and somebody waits for room: a checkpoint passes all
 /// stripes twice, and shows the new base, while that is so.
 #[test]
-fn f26_a_full_log_does_not_stop_a_freeze() {
+fn f26_b07_a_full_log_does_not_stop_a_freeze() {
     for (what, write) in WRITES {
         let dir = tempfile::tempdir().unwrap();
         let core = &open(&dir);

@@ -20,7 +20,7 @@ fn value(n: u8) -> Vec<u8> {
 }
 
 #[test]
-fn explore_a_record_is_one_version() {
+fn explore_b02_b26_a_record_is_one_version() {
     explore("sequence lock", 2000, || {
         let len = record::allocated_len(KEY.len(), 24) as usize;
         let words: Arc<Vec<AtomicU64>> = Arc::new((0..len / 8).map(|_| 0.into()).collect());
@@ -57,7 +57,7 @@ const SEGMENT: u64 = 16 << 10;
 /// A writer moves a key from segment to segment; a checkpoint frees what is empty; readers look the
 /// place up and read it.
 #[test]
-fn explore_a_segment_is_not_reused_under_a_reader() {
+fn explore_b16_a_segment_is_not_reused_under_a_reader() {
     explore("segment release", 600, || {
         let dir = scratch_dir();
         let disk: Arc<dyn Disk> = Arc::new(OsDisk::new(dir.path()));

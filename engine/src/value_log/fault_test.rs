@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::segment::path_of;
 use super::value_log_test::{Bench, fill_segment, get, make_base, open, put, wait_for_free};
-use super::{Access, ValueLog};
+use super::{Access, Location, ValueLog};
 use crate::error::ErrorKind;
 use crate::io::testing::{CrashDisk, Fault, FaultDisk, Operation, PowerCut, SeededRandom};
 use crate::io::{Disk, OsDisk};
@@ -202,7 +202,34 @@ fn writers_of_a_cold_segment_need_not_read_what_it_held() {
 }
 
 #[test]
-fn any_operation_may_fail_and_another_open_finds_all() {
+fn small_values_that_are_written_once_blank_only_the_pages_that_they_reach() {
+    let bench = Bench::new();
+    let log = open(&bench.disk, &[]);
+    let mut records = vec![(put(&log, b"key", &[3; 5000]), vec![3; 5000])];
+    let bases = make_base(&log, &[]);
+    put(&log, b"key", &vec![0xff; 1 << 20]);
+    drop(log);
+    let log = open(&bench.disk, &bases);
+    log.all_cold.store(true, Ordering::Relaxed);
+    let file = bench.disk.open(&path_of(0)).unwrap();
+    for number in 0..100 {
+        let value = vec![number; 600 + 61 * usize::from(number)];
+        let stored = log.store_once(b"key", Value::lasting(&value)).unwrap();
+        let location = Location(stored.count().location);
+        records.push((location, value));
+        let end = location.offset() + location.allocated();
+        let mut behind = vec![1; (end.next_multiple_of(4096) - end) as usize + 1];
+        file.read_at(end, &mut behind).unwrap();
+        assert_eq!(behind.pop(), Some(0xff), "the next page was forgotten");
+        assert!(behind.iter().all(|byte| *byte == 0), "the page was read");
+    }
+    for (location, value) in records {
+        assert_eq!(get(&log, location, b"key"), value);
+    }
+}
+
+#[test]
+fn c09_any_operation_may_fail_and_another_open_finds_all() {
     let dir = tempfile::tempdir().unwrap();
     let faults = FaultDisk::new(Arc::new(OsDisk::new(dir.path())));
     let disk: Arc<dyn Disk> = faults.clone();

@@ -15,7 +15,7 @@ use crate::options::Options;
 use crate::types::Lsn;
 
 #[test]
-fn what_is_written_comes_back_in_order_and_lsns_go_on() {
+fn b25_what_is_written_comes_back_in_order_and_lsns_go_on() {
     let dir = tempfile::tempdir().unwrap();
     let disk = os_disk(&dir);
     let mut expected = Vec::new();
@@ -167,7 +167,7 @@ fn append_until_refused(wal: &super::Wal) {
 }
 
 #[test]
-fn a_failed_write_or_sync_fails_everybody_for_good() {
+fn c02_a_failed_write_or_sync_fails_everybody_for_good() {
     for operation in [Operation::Write, Operation::Sync] {
         for at in [0, 3, 11] {
             let dir = tempfile::tempdir().unwrap();

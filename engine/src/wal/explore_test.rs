@@ -41,7 +41,7 @@ fn after_a_cut(disk: &CrashDisk, image: &Path) -> Vec<(u64, Vec<u8>)> {
 }
 
 #[test]
-fn explore_what_is_acknowledged_is_synced() {
+fn explore_b21_b24_what_is_acknowledged_is_synced() {
     explore("log", 300, || {
         let dir = scratch_dir();
         let disk = CrashDisk::new(dir.path().join("log")).unwrap();

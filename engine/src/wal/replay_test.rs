@@ -87,7 +87,7 @@ fn write_in_one_flush(wal: &Wal, first: &[u8], second: &[u8]) -> (Lsn, Lsn) {
 }
 
 #[test]
-fn ff25_torn_tails_are_cut_and_the_log_goes_on() {
+fn ff25_c05_torn_tails_are_cut_and_the_log_goes_on() {
     type Tear = fn(&Bench, u64, u64);
     let tears: [Tear; 6] = [
         |bench, start, _| {
@@ -119,7 +119,7 @@ fn ff25_torn_tails_are_cut_and_the_log_goes_on() {
 }
 
 #[test]
-fn ff25_damage_with_later_evidence_is_refused_by_file_and_offset() {
+fn ff25_c13_damage_with_later_evidence_is_refused_by_file_and_offset() {
     for at in [0, 20, 50] {
         let (bench, records) = Bench::with_records(60);
         let start = if at == 0 { 0 } else { records[at - 1].0 };

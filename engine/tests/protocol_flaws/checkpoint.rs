@@ -49,7 +49,7 @@ fn change(engine: &Engine, round: u8) {
 /// merged region, or shadow it. Rule: while a shard is frozen nobody changes the payloads of its
 /// frozen and sorted regions. The checkpoint is stopped at each of its steps.
 #[test]
-fn f02_writes_while_a_shard_is_frozen() {
+fn f02_b12_writes_while_a_shard_is_frozen() {
     watchdog("F2", 120, || {
         let steps = [
             (Io::Sync, "t2/"),
@@ -137,7 +137,7 @@ fn f05_a_segment_that_is_emptied_during_a_checkpoint() {
 /// region holds LSNs below its `checkpoint_lsn`. Rule: one structural operation per shard; wait,
 /// then freeze anew.
 #[test]
-fn f19_a_checkpoint_waits_for_a_running_reorganize() {
+fn f19_b20_a_checkpoint_waits_for_a_running_reorganize() {
     watchdog("F19", 60, || {
         let bench = Bench::new(small());
         let engine = &bench.engine;

@@ -124,7 +124,7 @@ fn f09_a_batch_is_not_seen_before_its_lsn_is_known() {
 /// regions: the next checkpoint skips the shard, and drops the log. Rule: the mark lives in the
 /// bundle.
 #[test]
-fn f18_no_checkpoint_skips_a_shard_that_was_written() {
+fn f18_b17_no_checkpoint_skips_a_shard_that_was_written() {
     let seed = seed("F18");
     watchdog("F18", 120, || {
         let boundaries = (1..12u8).map(|i| vec![i * 16]).collect();

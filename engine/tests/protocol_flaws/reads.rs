@@ -117,7 +117,7 @@ fn f08_a_write_that_changes_nothing_waits_for_what_it_saw() {
 /// F9, after the fact: what is applied and not durable is shown by no read, whatever the write
 /// was. Rule: a reader copies, then waits for the word.
 #[test]
-fn f09_no_read_shows_what_is_not_durable() {
+fn f09_c12_no_read_shows_what_is_not_durable() {
     watchdog("F9", 60, || {
         let bench = Bench::new(small());
         let engine = &bench.engine;

@@ -7,7 +7,7 @@ use crate::support::{fast_dir, put, watchdog};
 /// S4: a checkpoint trigger that never fires with values of 64 KiB (it counted entries, and large
 /// ones fill the disk before there are enough). Rule: bytes count, of the log and of the value log.
 #[test]
-fn s4_large_values_make_checkpoints_due() {
+fn s04_large_values_make_checkpoints_due() {
     watchdog("S4", 120, || {
         let dir = fast_dir();
         let limit = 1 << 20;

@@ -6,7 +6,7 @@ use super::open;
 use crate::support::{Model, contents, put, put_durable, small, verify};
 
 #[test]
-fn the_largest_values() {
+fn c19_the_largest_values() {
     let (_dir, disk, engine) = open(small());
     let value = |byte: u8, len: usize| vec![byte; len];
     put_durable(&engine, b"a", &value(1, 8 << 20));
@@ -26,7 +26,7 @@ fn the_largest_values() {
 
 /// Long prefixes in common, differences late or by length only, zero bytes and 0xff at the end.
 #[test]
-fn awkward_keys() {
+fn c20_awkward_keys() {
     for inline in [true, false] {
         let (_dir, disk, engine) = open(Options { inline, bloom: inline, ..small() });
         let mut model = Model::new();

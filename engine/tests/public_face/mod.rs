@@ -51,7 +51,7 @@ fn shards() -> Options {
 }
 
 #[test]
-fn scans_over_many_chunks_in_both_directions() {
+fn b04_scans_over_many_chunks_in_both_directions() {
     let (_dir, _disk, engine) = open(shards());
     let model = filled(&engine, 3000);
     for reverse in [false, true] {
@@ -181,7 +181,7 @@ fn statistics_move() {
 }
 
 #[test]
-fn of_many_inserts_if_absent_one_wins() {
+fn b13_of_many_inserts_if_absent_one_wins() {
     watchdog("insert if absent", 60, || {
         let (_dir, disk, engine) = open(small());
         for round in 0..60u8 {

@@ -2,7 +2,7 @@
 //!
 //! Invariants: every row that there must be is in a table, in the list "Not yet", or (but for schedules)
 //! in the list "Not here", once; a test that a table names exists in the file that it names; at least one
-//! test of a schedule or of a field fault carries its number as a word of its name: `f05`, `m05`, `ff05`.
+//! test of each fault carries its number as a word of its name: `f05`, `m05`, `ff05`.
 //! What is not yet there is a warning.
 
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ const FIELD_FAULTS: [(u32, u32); 11] = [
 /// Schedules on which drafts failed: each needs a test, and none is beside the point.
 const SCHEDULES: [&str; 2] = ["F", "M"];
 /// The lists whose tests carry the number of their row.
-const NUMBERED: [&str; 3] = ["F", "M", "FF"];
+const NUMBERED: [&str; 6] = ["F", "M", "FF", "B", "C", "S"];
 
 /// Its list, and its number there.
 type Row<'a> = (&'a str, u32);

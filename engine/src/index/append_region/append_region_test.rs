@@ -55,7 +55,7 @@ fn is_full_exactly_at_capacity() {
 }
 
 #[test]
-fn keys_with_one_hash_are_still_different_keys() {
+fn b14_c18_keys_with_one_hash_are_still_different_keys() {
     let keys = nasty_keys();
     for hash in [0, u64::MAX, 0xffff_0000_0000_0000, 12345] {
         let region = AppendRegion::new(200);
@@ -74,7 +74,7 @@ fn keys_with_one_hash_are_still_different_keys() {
 /// Writers insert keys of their own; readers find whatever was announced, and iterate both ways:
 /// always in order, never missing a key announced before they began, never repeating one.
 #[test]
-fn inserts_finds_and_iterations_at_once() {
+fn b11_inserts_finds_and_iterations_at_once() {
     const WRITERS: usize = 3;
     const EACH: usize = 6000;
     let region = AppendRegion::new(WRITERS * EACH);
