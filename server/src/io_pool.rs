@@ -4,11 +4,15 @@
 //! own bound, so that stalled puts cannot starve reads, nor the deletes that they wait for, nor long jobs
 //! either; a panic of the work becomes INTERNAL.
 
+mod relay;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Semaphore;
 use vmemkv_proto::ApiError;
+
+use self::relay::Relay;
 
 /// Most long jobs (checksums, verifications, checkpoints) at a time.
 const LONG_JOBS: usize = 4;
@@ -47,6 +51,7 @@ pub(crate) struct IoPool {
     structure: Arc<Semaphore>,
     moves: Arc<Semaphore>,
     control: Arc<Semaphore>,
+    writes: Relay,
 }
 
 impl Class {
@@ -67,6 +72,7 @@ impl IoPool {
             structure: Arc::new(Semaphore::new(STRUCTURE_JOBS)),
             moves: Arc::new(Semaphore::new(MOVE_JOBS)),
             control: Arc::new(Semaphore::new(1)),
+            writes: Relay::default(),
         }
     }
 
@@ -93,13 +99,20 @@ impl IoPool {
             drop(permit);
             result
         });
-        match tokio::task::spawn_blocking(work).await {
-            Ok(result) => Ok(result),
-            Err(error) if error.is_panic() => {
+        let ended = match class {
+            Class::Write | Class::Delete => self.writes.run(work).await,
+            _ => match tokio::task::spawn_blocking(work).await {
+                Ok(result) => Some(Ok(result)),
+                Err(error) => error.try_into_panic().ok().map(Err),
+            },
+        };
+        match ended {
+            Some(Ok(result)) => Ok(result),
+            Some(Err(_)) => {
                 tracing::error!(?class, "a job panicked");
                 Err(ApiError::internal("a job of the server failed; its log says more"))
             }
-            Err(_) => Err(closing()),
+            None => Err(closing()),
         }
     }
 
