@@ -354,13 +354,17 @@ impl ValueLog {
         let len = self.segment_bytes.saturating_sub(first);
         let is_cold = len > 0
             && (self.is_all_cold() || !self.mapping.is_resident(segment.start + first, len));
+        let make_whole = || {
+            let whole = segment.file.allocate(self.segment_bytes);
+            whole.map_err(|error| Error::io("allocate", segment.file.path(), &error))
+        };
         if is_cold && keeps_blocks {
-            return Ok(());
+            // An earlier attempt to forget may have lost some.
+            return make_whole();
         }
         if is_cold && let Err(error) = segment.file.forget(first, len) {
             tracing::debug!(segment = segment.number, %error, "cannot forget what a value segment held");
-            let whole = segment.file.allocate(self.segment_bytes);
-            whole.map_err(|error| Error::io("allocate", segment.file.path(), &error))?;
+            make_whole()?;
         }
         segment.may_hold_old.store(false, Ordering::Relaxed);
         Ok(())

@@ -7,7 +7,7 @@
 //! whether or not its caller waits, unless the runtime ends. Callers bound the queue.
 
 use std::collections::VecDeque;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
@@ -49,7 +49,12 @@ impl Relay {
         }
         drop(queue);
         let runner = Runner { relay: self.clone(), has_begun: false };
-        runtime.spawn_blocking(move || runner.run());
+        let spawn = || runtime.spawn_blocking(move || runner.run());
+        // It panics if the system has no thread to give: the next job must ask again.
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(spawn)) {
+            self.queue().is_called = false;
+            resume_unwind(panic);
+        }
     }
 
     fn next_job(&self) -> Option<Box<dyn FnOnce() + Send>> {
