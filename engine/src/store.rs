@@ -136,6 +136,13 @@ impl Store {
         }
     }
 
+    /// The shards of now, for a job that takes long over each. Unlike a table it keeps none in memory whose place
+    /// others take meanwhile; those may be left out.
+    pub(crate) fn shards_in_turn(&self) -> impl Iterator<Item = Arc<Shard>> + use<> {
+        let shards: Vec<_> = self.table.load().shards().iter().map(Arc::downgrade).collect();
+        shards.into_iter().filter_map(|shard| shard.upgrade())
+    }
+
     /// The shard that holds a key. Writers call it under the key's stripe.
     pub(crate) fn shard_of(&self, key: &[u8]) -> Result<Arc<Shard>> {
         self.table.load().find(key).cloned().ok_or_else(|| not_held(key))

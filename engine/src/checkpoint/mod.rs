@@ -94,3 +94,5 @@ mod committed_test;
 mod manifest_test;
 #[cfg(test)]
 mod slow_writer_test;
+#[cfg(test)]
+mod split_test;

@@ -15,18 +15,18 @@
 //! 8. Recycle the log before `checkpoint_lsn`; free the segments noted in 1; remove old T1 files.
 //!
 //! Invariants: a shard that was frozen is merged and published also when a later step fails, and
-//! is dirty again then; after a failed sync the log is poisoned.
+//! is dirty again then; after a failed sync the log is poisoned; only frozen shards are kept alive, for one that is
+//! split meanwhile would keep all of its index in memory, uncounted, until the commit.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use crate::sync::primitives::MutexGuard;
 
 use super::Committed;
-use super::chain::Chain;
 use super::manifest::{MANIFEST, Manifest, ManifestShard, index_path};
 use super::manifest_rules;
 use super::write_index::Unsynced;
@@ -38,7 +38,7 @@ use crate::io::replace_file;
 use crate::jobs::pace::Pace;
 use crate::jobs::triggers;
 use crate::stats::Counters;
-use crate::types::{CheckpointId, Life, Revision};
+use crate::types::CheckpointId;
 use crate::value_log::ValueLog;
 
 /// Shards that are looked at before a rest.
@@ -46,7 +46,7 @@ const MOST_LOOKED_AT: usize = 64;
 
 /// A shard between its freeze and its publication.
 struct Frozen<'a> {
-    shard: &'a Shard,
+    shard: Arc<Shard>,
     _structural: MutexGuard<'a, ()>,
 }
 
@@ -99,16 +99,18 @@ impl Core {
         report.lsn = checkpoint_lsn;
         // 2.
         let table = self.store.table.load_full();
+        let locks: Vec<_> =
+            table.shards().iter().map(|shard| Arc::clone(&shard.structural)).collect();
         let mut frozen = Vec::new();
         let mut freeze = || {
-            for shard in table.shards() {
+            for (shard, lock) in table.shards().iter().zip(&locks) {
                 // Waits for one that is busy: its running merge does not count, it began earlier. So
                 // it is with what a split or merge has left frozen since.
-                let structural = shard.structural.lock();
+                let structural = lock.lock();
                 self.settle_frozen(shard)?;
                 if shard.is_dirty() || !committed.files.contains_key(&shard.instance) {
                     shard.freeze()?;
-                    frozen.push(Frozen { shard, _structural: structural });
+                    frozen.push(Frozen { shard: Arc::clone(shard), _structural: structural });
                 }
             }
             Ok(())
@@ -123,15 +125,10 @@ impl Core {
         // `freeze_lsn`: it has none of a record that may get lost.
         let (results, _) = self.store.results.encode();
         let freeze_lsn = self.wal.appended_lsn();
-        let as_of_now = |shard: &Arc<Shard>| {
-            let described = (shard.revision.last(), shard.epoch(), shard.life());
-            (Arc::clone(shard), described)
-        };
-        let shards: Vec<(Arc<Shard>, (Revision, u64, Life))> =
-            table.shards().iter().map(as_of_now).collect();
+        let mut shards: Vec<_> = table.shards().iter().map(|shard| describe(shard)).collect();
         let (next_instance, next_shard) = (state.next_instance, state.next_shard);
         let operations = state.operations.list();
-        drop(state);
+        drop((state, table));
         report.freeze_us = clock.lap_us();
         // 3.
         let mark = self.store.value_log.begin_base(&empty_segments);
@@ -145,7 +142,7 @@ impl Core {
         report.wait_durable_us = clock.lap_us();
         // 5.
         let mut outcome = Ok(());
-        let waiting: Vec<&Shard> = frozen.iter().map(|frozen| frozen.shard).collect();
+        let waiting: Vec<_> = frozen.iter().map(|frozen| Arc::downgrade(&frozen.shard)).collect();
         let finished = Cell::new(0);
         let duty = || self.checkpoint_duty(&waiting[finished.get()..]);
         let pace = Pace::of_holder(self, &duty).on_schedule();
@@ -154,12 +151,12 @@ impl Core {
         let mut written_shards = Vec::with_capacity(frozen.len());
         let mut unsynced = Unsynced::new(&between);
         let parts =
-            self.choose_parts(frozen.iter().map(|frozen| frozen.shard), committed, log_bytes);
+            self.choose_parts(frozen.iter().map(|frozen| &*frozen.shard), committed, log_bytes);
         for (Frozen { shard, _structural }, part) in frozen.into_iter().zip(parts) {
             let _merging = self.memory.begin_merge(shard.load().merge_bytes());
             let mut chain = committed.files.get(&shard.instance).cloned().unwrap_or_default();
             let written =
-                self.finish_shard(shard, part, attempt, &mut chain, &mut unsynced, &mut outcome);
+                self.finish_shard(&shard, part, attempt, &mut chain, &mut unsynced, &mut outcome);
             if outcome.is_ok() {
                 report.index_bytes += chain.files.last().map_or(0, |file| file.bytes);
             }
@@ -187,6 +184,12 @@ impl Core {
         // 7.
         let segments = ValueLog::bases(&mark);
         let births = committed.births_of(&segments, attempt);
+        let instances: Vec<_> = shards.iter().map(|shard| shard.instance).collect();
+        for shard in &mut shards {
+            let chain =
+                chains.get(&shard.instance).or_else(|| committed.files.get(&shard.instance));
+            shard.files = chain.map(|chain| chain.files.clone()).unwrap_or_default();
+        }
         outcome = outcome.and_then(|()| {
             let manifest = Manifest {
                 checkpoint: attempt,
@@ -197,14 +200,7 @@ impl Core {
                 value_segment_bytes: self.store.options.value_segment_bytes,
                 revision_floor: self.feed.floor(),
                 segments,
-                shards: shards
-                    .iter()
-                    .map(|(shard, described)| {
-                        let chain = chains.get(&shard.instance);
-                        let chain = chain.or_else(|| committed.files.get(&shard.instance));
-                        describe(shard, *described, chain)
-                    })
-                    .collect(),
+                shards,
                 operations,
                 results,
                 births: births.values().copied().collect(),
@@ -219,7 +215,7 @@ impl Core {
         }
         // 8.
         committed.births = births;
-        let unnamed = committed.replace(chains, shards.iter().map(|(shard, _)| shard.instance));
+        let unnamed = committed.replace(chains, instances.into_iter());
         let (index_bytes, whole_index_bytes) = committed.index_bytes();
         self.space.set_index_files(index_bytes, whole_index_bytes);
         self.wal.retire(checkpoint_lsn);
@@ -236,7 +232,7 @@ impl Core {
 
     /// The part of the time that a checkpoint may take beside others, while it holds these shards
     /// frozen.
-    fn checkpoint_duty(&self, frozen: &[&Shard]) -> f64 {
+    fn checkpoint_duty(&self, frozen: &[Weak<Shard>]) -> f64 {
         let duty = triggers::checkpoint_duty(
             self.wal.bytes_since_checkpoint(),
             self.space.checkpoint_bytes(),
@@ -244,17 +240,20 @@ impl Core {
         );
         // Of very many shards, some: whoever comes to wait for one says so.
         let looked_at = frozen.iter().step_by(1 + frozen.len() / MOST_LOOKED_AT);
-        looked_at.map(|shard| self.merge_duty(shard)).fold(duty, f64::max)
+        looked_at
+            .filter_map(Weak::upgrade)
+            .map(|shard| self.merge_duty(&shard))
+            .fold(duty, f64::max)
     }
 
     /// Gives every shard that a split or merge has left frozen regions of its own.
     fn settle_all(&self) -> Result<()> {
-        for shard in self.store.table.load_full().shards() {
+        for shard in self.store.shards_in_turn() {
             if shard.load().frozen.is_some() {
                 let hurry = self.requests.hurry();
                 let _structural = shard.structural.lock();
                 drop(hurry);
-                self.settle_frozen(shard)?;
+                self.settle_frozen(&shard)?;
             }
         }
         Ok(())
@@ -285,19 +284,16 @@ impl Core {
     }
 }
 
-fn describe(
-    shard: &Shard,
-    (revision, epoch, life): (Revision, u64, Life),
-    chain: Option<&Chain>,
-) -> ManifestShard {
+/// A shard as it is now, but for its files.
+fn describe(shard: &Shard) -> ManifestShard {
     ManifestShard {
         id: shard.id,
         instance: shard.instance,
-        epoch,
-        revision,
-        files: chain.map(|chain| chain.files.clone()).unwrap_or_default(),
+        epoch: shard.epoch(),
+        revision: shard.revision.last(),
+        files: Vec::new(),
         range: shard.range.clone(),
-        life,
+        life: shard.life(),
     }
 }
 

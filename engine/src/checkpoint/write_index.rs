@@ -1,4 +1,4 @@
-//! Step 6 of a checkpoint: what each frozen shard becomes, in memory and on disk.
+//! Step 5 of a checkpoint: what each frozen shard becomes, in memory and on disk.
 //!
 //! Invariants: the changed bits of a region are cleared only after its file was written and
 //! before the region is published; if the checkpoint fails after that, they are set again, or the
@@ -40,9 +40,9 @@ impl<'a> Unsynced<'a> {
 }
 
 /// A shard whose file is written and whose merged region is published.
-pub(super) struct WrittenShard<'a> {
-    pub(super) shard: &'a Shard,
-    /// Weak: one that was merged again meanwhile should not take memory until the commit.
+pub(super) struct WrittenShard {
+    /// Weak, as the next: what was split or merged again meanwhile should not take memory until the commit.
+    shard: Weak<Shard>,
     merged: Weak<SortedRegion>,
     /// Changed bits that were cleared; nothing when no file was written.
     taken: Vec<u64>,
@@ -72,15 +72,15 @@ impl Core {
     /// Merges and publishes a frozen shard, and writes its next file if `outcome` is still good;
     /// the file comes into `chain` and `unsynced`, an error into `outcome`. Holds the shard's
     /// structural lock, also while that pauses between two pieces of work.
-    pub(super) fn finish_shard<'a>(
+    pub(super) fn finish_shard(
         &self,
-        shard: &'a Shard,
+        shard: &Arc<Shard>,
         part: Part,
         attempt: CheckpointId,
         chain: &mut Chain,
         unsynced: &mut Unsynced<'_>,
         outcome: &mut Result<()>,
-    ) -> WrittenShard<'a> {
+    ) -> WrittenShard {
         let between = &|| (unsynced.between)(0);
         let bloom = self.store.options.bloom;
         let mut merged = shard.merge_frozen(bloom, between);
@@ -119,7 +119,7 @@ impl Core {
         }
         // The structural lock is held: this is the region that was just published.
         let merged = Arc::downgrade(&shard.load().sorted);
-        WrittenShard { shard, merged, taken, lost }
+        WrittenShard { shard: Arc::downgrade(shard), merged, taken, lost }
     }
 
     /// Makes the index files durable that were written.
@@ -136,8 +136,10 @@ impl Core {
     }
 
     /// After a failed checkpoint: the shard is dirty again, and what was taken for written is not.
-    pub(super) fn undo_index(&self, written: &WrittenShard<'_>, committed: &mut Committed) {
+    pub(super) fn undo_index(&self, written: &WrittenShard, committed: &mut Committed) {
         let WrittenShard { shard, merged, taken, lost } = written;
+        // Those that have taken its place have no files yet: theirs will be whole ones.
+        let Some(shard) = shard.upgrade() else { return };
         let _structural = shard.structural.lock();
         // Merged again since, it is another region, made without the bits.
         let current = Arc::clone(&shard.load().sorted);

@@ -53,7 +53,8 @@ pub(crate) struct Shard {
     /// Its regions; load it once per operation.
     bundle: Published<Bundle>,
     /// Held by reorganize, checkpoint, split, merge: one structural operation at a time.
-    pub(crate) structural: Mutex<()>,
+    /// Apart from the shard, so that who holds many can let go of one shard after the other.
+    pub(crate) structural: Arc<Mutex<()>>,
     /// Where its revisions come from.
     pub(crate) revision: RevisionCounter,
     /// When this copy was made here, or read from the disk.
@@ -126,7 +127,7 @@ impl Shard {
             importing: Mutex::default(),
             range,
             bundle: Published::new(Arc::new(bundle)),
-            structural: Mutex::new(()),
+            structural: Arc::default(),
             revision,
             made: Instant::now(),
             live_bytes: AtomicU64::new(0),

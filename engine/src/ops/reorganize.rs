@@ -25,15 +25,16 @@ const LOOK_FOR_ROOM_EVERY: Duration = Duration::from_millis(1);
 impl Core {
     /// Merges the append regions of one shard, or of all.
     pub(crate) fn reorganize(&self, only: Option<ShardId>) -> Result<()> {
-        let table = self.store.table.load_full();
         let mut found = false;
-        for shard in table.shards().iter().filter(|shard| only.is_none_or(|id| id == shard.id)) {
+        for shard in
+            self.store.shards_in_turn().filter(|shard| only.is_none_or(|id| id == shard.id))
+        {
             found = true;
             // Without recent entries it is still worth it for tombstones.
             let bundle = shard.load();
             let least = usize::from(bundle.sorted.live() == bundle.sorted.len());
             drop(bundle);
-            self.reorganize_shard(shard, least)?;
+            self.reorganize_shard(&shard, least)?;
         }
         match only {
             Some(id) if !found => Err(Error::invalid(format!("shard_id {id} is not on this node"))),
