@@ -1,4 +1,4 @@
-//! Filling the tail for a replay: records are laid out in memory and written a page at a time.
+//! Filling the tail for a replay: records are laid out in memory and written a stretch at a time.
 //!
 //! A call for each record, or a page that is stored to for the first time, costs more than all else that
 //! replay does with a record of 1 KiB. So each worker has a stretch of the tail for itself, and the bytes
@@ -12,7 +12,7 @@ use super::ValueLog;
 use super::location::Location;
 use super::placement::place;
 use super::record::{allocated_len, encode_header};
-use super::tail::{Allocation, Purpose, write_by_page};
+use super::tail::{Allocation, Purpose};
 use crate::error::{Error, ErrorKind, Result};
 use crate::types::Value;
 
@@ -105,8 +105,15 @@ impl<'a> TailWriter<'a> {
     fn write(&mut self) -> Result<()> {
         let Some(stretch) = &self.stretch else { return Ok(()) };
         let (segment, rest) = (stretch.segment(), &self.bytes[self.written..]);
+        if rest.is_empty() {
+            return Ok(());
+        }
         let at = u64::from(segment.within(stretch.location())) + self.written as u64;
-        write_by_page(&*segment.file, at, rest)
+        // Not by page, as the tail is else: workers would spin for the file's lock, and the large units of the page
+        // cache that this makes are full, so that one checkpoint writes them for good.
+        segment
+            .file
+            .write_at(at, rest)
             .map_err(|error| Error::io("write", segment.file.path(), &error))?;
         self.written = self.bytes.len();
         Ok(())
