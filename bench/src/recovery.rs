@@ -21,6 +21,7 @@ use crate::progress::Progress;
 use crate::runner::{self, Measured, page_cache};
 use crate::shaped_keys::ShapedKeys;
 use crate::statistics::median;
+use crate::system;
 use crate::task::Task;
 use crate::values::Values;
 use crate::workload::Flavour;
@@ -31,9 +32,10 @@ const SAMPLES: u64 = 1000;
 /// Restart times: an open after a clean stop, and the replay of the log after kill -9.
 ///
 /// First loads the keys and stops cleanly; drops the page cache of the data; opens in a new process
-/// and reads one key: `open_s`, the median of the rounds. Then writes a log of 1 KiB records,
-/// without a checkpoint, kills the process with SIGKILL and opens, with all of it in memory unless `--cold-log` is given: `replay_mb_per_s` is the bytes of
-/// keys and values in the log over the whole time of that open, in 10^6 bytes a second.
+/// and reads one key: `open_s`. Then writes a log of 1 KiB records, without a checkpoint, kills the
+/// process with SIGKILL and opens, with all of it in memory unless `--cold-log` is given:
+/// `replay_mb_per_s` is the bytes of keys and values in the log over the whole time of that open, in
+/// 10^6 bytes a second. Both are medians of the rounds.
 #[derive(Args, Debug)]
 pub(crate) struct RecoveryArguments {
     /// Keys of the clean stop, of 16 bytes
@@ -42,7 +44,7 @@ pub(crate) struct RecoveryArguments {
     /// Length of their values
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1 << 20))]
     value_bytes: u32,
-    /// Opens after the clean stop
+    /// Opens after the clean stop, and logs that are written and replayed
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// Bytes of keys and values in the log that is replayed
@@ -79,6 +81,7 @@ pub(crate) struct Write {
 struct Opened {
     open_s: f64,
     first_read_us: f64,
+    read_bytes: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -101,6 +104,10 @@ struct RecoveryResult {
     /// rounds.
     page_cache_left_bytes: u64,
     replay_s: f64,
+    /// Of each round.
+    replays_s: Vec<f64>,
+    /// Read from the device in each round. Much of it with a warm cache says that the machine took the cache back.
+    replays_read_bytes: Vec<u64>,
     replay_records: u64,
     /// Bytes of their keys and values.
     replay_user_bytes: u64,
@@ -134,36 +141,51 @@ pub(crate) fn run(arguments: &RecoveryArguments) -> Result<bool> {
     let keys = ShapedKeys::of_seeds(arguments.log_bytes.div_ceil((16 + RECORD_BYTES) as u64));
     let threads = u64::from(arguments.threads);
     let write = Write { dir: scratch.path("killed"), keys, threads };
-    let mut writer = Measured::start(&Task::RecoveryWrite(write.clone()), None)?;
-    let logged: Logged = writer.answer()?;
-    writer.kill()?;
-    // What was killed leaves all in memory; a machine may have taken back some of it since.
-    let replay_page_cache = if arguments.cold_log {
-        page_cache::drop_below(&write.dir)?;
-        "cold"
-    } else {
-        page_cache::fill_below(&write.dir)?;
-        "warm"
-    };
-    eprintln!("killed; replaying");
-    let (replayed, _): (Opened, _) = runner::run(&Task::RecoveryReplay(write), None)?;
+    let (mut replays_s, mut replays_read_bytes, mut replay_log_bytes) = (vec![], vec![], 0);
+    for _ in 0..arguments.rounds {
+        let (logged, replayed) = kill_and_replay(&write, arguments.cold_log)?;
+        eprintln!("replayed in {:.2} s", replayed.open_s);
+        replays_s.push(replayed.open_s);
+        replays_read_bytes.push(replayed.read_bytes);
+        replay_log_bytes = logged.log_bytes;
+    }
+    let replay_s = median(&replays_s).context("no round")?;
     let user_bytes = keys.records * (16 + RECORD_BYTES) as u64;
     let result = RecoveryResult {
         keys: arguments.records,
         open_s: median(&opens_s).context("no round")?,
-        replay_mb_per_s: user_bytes as f64 / 1e6 / replayed.open_s,
+        replay_mb_per_s: user_bytes as f64 / 1e6 / replay_s,
         value_bytes,
         opens_s,
         first_reads_us,
         page_cache_left_bytes,
-        replay_s: replayed.open_s,
+        replay_s,
+        replays_s,
+        replays_read_bytes,
         replay_records: keys.records,
         replay_user_bytes: user_bytes,
-        replay_log_bytes: logged.log_bytes,
-        replay_page_cache,
+        replay_log_bytes,
+        replay_page_cache: if arguments.cold_log { "cold" } else { "warm" },
     };
     output::write(&result, arguments.place.json.as_deref())?;
     Ok(true)
+}
+
+/// One round: a new log, the kill of its writer, and the open.
+fn kill_and_replay(write: &Write, is_cold: bool) -> Result<(Logged, Opened)> {
+    let mut writer = Measured::start(&Task::RecoveryWrite(write.clone()), None)?;
+    let logged = writer.answer()?;
+    writer.kill()?;
+    if is_cold {
+        page_cache::drop_below(&write.dir)?;
+    } else {
+        // What was killed leaves all in memory; a machine may have taken back some of it since.
+        page_cache::fill_below(&write.dir)?;
+    }
+    eprintln!("killed; replaying");
+    let (replayed, _) = runner::run(&Task::RecoveryReplay(write.clone()), None)?;
+    std::fs::remove_dir_all(&write.dir).context("remove the data of the kill")?;
+    Ok((logged, replayed))
 }
 
 /// Task: loads and stops cleanly.
@@ -250,7 +272,8 @@ fn open_and_read(dir: &Path, keys: &ShapedKeys, round: u64) -> Result<(Engine, O
     let found = engine.get(&key)?.is_some();
     let (open_s, first_read_us) = (began.elapsed().as_secs_f64(), read.elapsed().as_micros());
     ensure!(found, "the first key that was read is missing");
-    Ok((engine, Opened { open_s, first_read_us: first_read_us as f64 }))
+    let read_bytes = system::read_bytes();
+    Ok((engine, Opened { open_s, first_read_us: first_read_us as f64, read_bytes }))
 }
 
 /// Looks for what was acknowledged: samples with their values, and every key by a scan.
@@ -270,7 +293,8 @@ impl Report for RecoveryResult {
         format!(
             "recovery: {} keys of 16 bytes, values of {} bytes: open {:.2} s after a clean stop, \
              page cache dropped (rounds: {:.2?}); first read {:.0?} us\n\
-             replay: {} records of 1 KiB in {:.2} s, {:.0} MB/s, page cache {}",
+             replay: {} records of 1 KiB in {:.2} s, {:.0} MB/s, page cache {} \
+             (rounds: {:.2?} s, {:?} MB read from the device)",
             self.keys,
             self.value_bytes,
             self.open_s,
@@ -279,7 +303,9 @@ impl Report for RecoveryResult {
             self.replay_records,
             self.replay_s,
             self.replay_mb_per_s,
-            self.replay_page_cache
+            self.replay_page_cache,
+            self.replays_s,
+            self.replays_read_bytes.iter().map(|bytes| bytes / 1_000_000).collect::<Vec<_>>()
         )
     }
 }

@@ -80,7 +80,7 @@ pub(crate) struct Usage {
 impl Usage {
     /// Since the process started (the device: since the machine did).
     pub(crate) fn now(device: &Device) -> Self {
-        let device_read_bytes = field("/proc/self/io", "read_bytes:").unwrap_or(0);
+        let device_read_bytes = read_bytes();
         Self {
             cpu_s: cpu_seconds(),
             device_reads: device.reads().unwrap_or(device_read_bytes / PAGE_BYTES),
@@ -98,6 +98,11 @@ impl Usage {
             syncs: self.syncs - earlier.syncs,
         }
     }
+}
+
+/// Bytes that this process has read from devices; 0 where the system does not count them.
+pub(crate) fn read_bytes() -> u64 {
+    field("/proc/self/io", "read_bytes:").unwrap_or(0)
 }
 
 fn cpu_seconds() -> f64 {

@@ -44,7 +44,9 @@ fn recovery() {
     let result = run("recovery --records 20000 --rounds 2 --log-bytes 4000000 --threads 4");
     numbers(&result, "keys open_s replay_mb_per_s page_cache_left_bytes");
     assert_eq!(result["keys"], 20_000);
-    assert_eq!(result["opens_s"].as_array().map(Vec::len), Some(2));
+    for of_rounds in ["opens_s", "replays_s", "replays_read_bytes"] {
+        assert_eq!(result[of_rounds].as_array().map(Vec::len), Some(2), "{of_rounds}");
+    }
     assert!(result["open_s"].as_f64() > Some(0.0));
     assert!(result["replay_mb_per_s"].as_f64() > Some(0.0));
     assert!(result["replay_log_bytes"].as_u64() >= Some(4_000_000));
