@@ -19,7 +19,7 @@ use crate::core::Core;
 /// this.
 pub(crate) const POLITE: f64 = 0.2;
 /// The same for a merge of recent keys into sorted ones, which needs the processor and nothing else.
-pub(crate) const POLITE_MERGE: f64 = 0.15;
+pub(crate) const POLITE_MERGE: f64 = 0.1;
 /// The same for a checkpoint: whoever inserts meanwhile waits for the device as often as it does.
 pub(crate) const POLITE_CHECKPOINT: f64 = 0.17;
 /// The same for a job that moves records: much of its time is spent on waiting for the device, so that it
