@@ -65,11 +65,16 @@ pub(crate) fn limits(sizes: &Sizes) -> Limits {
     Limits { slow_below, reclaim_below }
 }
 
+/// Files may be larger than the values by the log of so many checkpoints, however little is stored: else a small
+/// store that is overwritten all the time copies what would have died a moment later.
+const LEAST_SPARE_CHECKPOINTS: u64 = 8;
+
 /// How large the files may become beside `live` bytes of values, on a disk with space to spare: by so
 /// many percent larger. `other`: of index files, and of log that is kept for readers.
 pub(crate) fn allowance(sizes: &Sizes, live: u64, percent: u32, other: u64) -> u64 {
     let least = live + live / 5 + limits(sizes).reclaim_below + 2 * sizes.wal_segment + other;
-    live.saturating_add(live / 100 * u64::from(percent)).max(least)
+    let spare = (live / 100 * u64::from(percent)).max(LEAST_SPARE_CHECKPOINTS * sizes.checkpoint);
+    live.saturating_add(spare).max(least)
 }
 
 /// Longest pause of one put in the slow zone, in microseconds.
