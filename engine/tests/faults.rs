@@ -284,21 +284,21 @@ impl Faulty {
     }
 }
 
-/// How many disk operations the workload has.
-fn operations() -> u64 {
+/// How many disk operations of these kinds the workload has.
+fn operations(kinds: &[Io]) -> u64 {
     let mut run = Faulty::new("without faults".into());
     run.run();
-    run.disk.count_all()
+    kinds.iter().map(|kind| run.disk.count(*kind)).sum()
 }
 
-/// One in `step` operations, beginning with another one each time; every one with
+/// One in `step` operations of these kinds, beginning with another one each time; every one with
 /// `VMEMKV_ALL_FAULTS=1`.
-fn sweep(name: &str, step: usize, fault: impl Fn(u64) -> Fault) {
+fn sweep(name: &str, kinds: &[Io], step: usize, fault: impl Fn(u64) -> Fault) {
     let all = std::env::var_os("VMEMKV_ALL_FAULTS").is_some();
     let step = if all { 1 } else { step };
     let first = seed(name) % step as u64;
     watchdog(name, if all { 3600 } else { 300 }, || {
-        let count = operations();
+        let count = operations(kinds);
         assert!(count > 100, "{count} operations");
         for n in (first..count).step_by(step) {
             let mut run = Faulty::new(format!("{name}: operation {n} of {count}"));
@@ -311,24 +311,24 @@ fn sweep(name: &str, step: usize, fault: impl Fn(u64) -> Fault) {
 
 #[test]
 fn any_operation_fails_once_with_an_io_error() {
-    sweep("EIO once", 4, |n| Fault::new(Io::ALL, libc::EIO).at(n).short_writes());
+    sweep("EIO once", Io::ALL, 4, |n| Fault::new(Io::ALL, libc::EIO).at(n).short_writes());
 }
 
 #[test]
 fn any_operation_fails_once_for_want_of_space() {
-    sweep("ENOSPC once", 4, |n| Fault::new(Io::ALL, libc::ENOSPC).at(n).short_writes());
+    sweep("ENOSPC once", Io::ALL, 4, |n| Fault::new(Io::ALL, libc::ENOSPC).at(n).short_writes());
 }
 
 #[test]
 fn the_disk_is_full_from_some_operation_on() {
-    sweep("ENOSPC for good", 8, |n| {
-        Fault::new(Io::SPACE, libc::ENOSPC).at(n / 2).forever().short_writes()
+    sweep("ENOSPC for good", Io::SPACE, 4, |n| {
+        Fault::new(Io::SPACE, libc::ENOSPC).at(n).forever().short_writes()
     });
 }
 
 #[test]
 fn the_disk_is_broken_from_some_operation_on() {
-    sweep("EIO for good", 10, |n| Fault::new(Io::ALL, libc::EIO).at(n).forever());
+    sweep("EIO for good", Io::ALL, 10, |n| Fault::new(Io::ALL, libc::EIO).at(n).forever());
 }
 
 #[test]
