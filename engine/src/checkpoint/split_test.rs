@@ -17,10 +17,27 @@ use crate::types::ShardId;
 /// Enough for the values to be synced in several pieces.
 const KEYS: u32 = 4000;
 
+fn key(number: u32) -> Vec<u8> {
+    format!("{number:04}").into_bytes()
+}
+
+/// What a key has in the end.
+fn value(number: u32) -> Option<Vec<u8>> {
+    (!number.is_multiple_of(100)).then(|| vec![number as u8; 300])
+}
+
+/// One shard, whose index file has none of the last changes.
 fn filled(disk: &Arc<FaultDisk>) -> Core {
     let core = recovery::open(disk.clone(), Options::for_tests()).unwrap();
-    for key in 0..KEYS {
-        core.put(&key.to_be_bytes(), &[key as u8; 300], &Condition::None).unwrap();
+    for number in 0..KEYS {
+        core.put(&key(number), b"old", &Condition::None).unwrap();
+    }
+    core.checkpoint().unwrap();
+    for number in 0..KEYS {
+        match value(number) {
+            Some(value) => core.put(&key(number), &value, &Condition::None).unwrap(),
+            None => core.delete(&key(number), &Condition::None).unwrap(),
+        };
     }
     core
 }
@@ -36,7 +53,7 @@ fn checkpoint_around_a_split(core: &Core) -> Result<CheckpointReport> {
         let split = SplitShard {
             operation: 0,
             shard: parent.id,
-            key: (KEYS / 2).to_be_bytes().to_vec(),
+            key: key(KEYS / 2),
             left: ShardId(100),
             right: ShardId(101),
             epoch: parent.epoch() + 1,
@@ -56,8 +73,8 @@ fn checkpoint_around_a_split(core: &Core) -> Result<CheckpointReport> {
 fn assert_all_is_there(dir: &tempfile::TempDir) {
     let engine = Engine::open(dir.path(), Options::for_tests()).unwrap();
     assert_eq!(engine.shards().len(), 2);
-    for key in 0..KEYS {
-        assert_eq!(engine.get(&key.to_be_bytes()).unwrap().as_deref(), Some(&[key as u8; 300][..]));
+    for number in 0..KEYS {
+        assert_eq!(engine.get(&key(number)).unwrap(), value(number), "key {number}");
     }
 }
 

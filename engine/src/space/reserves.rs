@@ -193,6 +193,13 @@ mod tests {
     }
 
     #[test]
+    fn a_small_store_has_room_for_its_values_to_die() {
+        let sizes = Sizes { value_segment: 8 * MIB, wal_segment: 8 * MIB, ..SIZES };
+        let spare = |live| allowance(&sizes, live, 48, 32 * MIB) - live;
+        assert_eq!([15, 500, 600].map(|mib| spare(mib * MIB) / MIB), [256, 256, 288]);
+    }
+
+    #[test]
     fn a_put_pauses_the_longer_the_less_is_left() {
         assert_eq!(pause_us(200, 0, 100), 0);
         assert_eq!(pause_us(100, 0, 100), 0);
