@@ -90,7 +90,7 @@ pub struct EngineConfig {
     /// them; on a disk that is almost full, smaller ones too. 0: none, ever.
     pub write_once_bytes: usize,
     /// How much larger than the live values the files may be on a disk with room, percent. Beyond it
-    /// writers wait for what reclaims space.
+    /// writers wait for what reclaims space. A small store gets up to 256 MiB all the same.
     pub dead_space_percent: u32,
     /// Reorganize, checkpoint and defragment by themselves. Off: only by call.
     pub background: bool,
