@@ -100,7 +100,7 @@ counters! {
     slowed_append_us,
     /// Inserts of new keys refused for want of memory.
     memory_refusals,
-    /// Reorganizes that were asked for because the shard is being scanned, or memory is short.
+    /// Reorganizes that were asked for because the shard is being scanned, memory is short, or writes have ended.
     reorganizes_early,
     /// Value-log records read whose checksum was wrong.
     corrupt_reads,

@@ -1,10 +1,11 @@
 //! What writers ask the background threads for.
 //!
-//! Invariant: a request that is still waiting is not queued again, so the queue holds at most one
-//! entry of each kind for each shard and one for the checkpoint.
+//! Invariants: a request that is still waiting is not queued again, so the queue holds at most one
+//! entry of each kind for each shard and one for the checkpoint; it keeps no shard in memory whose place others
+//! have taken.
 
 use std::collections::{HashSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crate::sync::primitives::atomic::{AtomicUsize, Ordering};
@@ -40,11 +41,18 @@ pub(crate) enum Next {
     Closed,
 }
 
+/// The kind of a [`Request`] that waits.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Job {
+    Reorganize,
+    Split,
+}
+
 #[derive(Default)]
 struct Queue {
-    waiting: VecDeque<Request>,
-    shards: HashSet<InstanceId>,
-    splits: HashSet<InstanceId>,
+    waiting: VecDeque<(Job, InstanceId, Weak<Shard>)>,
+    /// What is in `waiting`.
+    asked: HashSet<(Job, InstanceId)>,
     checkpoint: Option<Wanted>,
     closed: bool,
 }
@@ -75,18 +83,18 @@ impl Drop for Hurry<'_> {
 impl Requests {
     /// Asks for a reorganize, unless one of this shard is waiting already.
     pub(crate) fn reorganize(&self, shard: &Arc<Shard>) {
-        let mut queue = self.queue.lock();
-        if !queue.closed && queue.shards.insert(shard.instance) {
-            queue.waiting.push_back(Request::Reorganize(Arc::clone(shard)));
-            self.changed.notify_one();
-        }
+        self.ask(Job::Reorganize, shard);
     }
 
     /// Asks for a split, unless one of this shard is waiting already.
     pub(crate) fn split(&self, shard: &Arc<Shard>) {
+        self.ask(Job::Split, shard);
+    }
+
+    fn ask(&self, job: Job, shard: &Arc<Shard>) {
         let mut queue = self.queue.lock();
-        if !queue.closed && queue.splits.insert(shard.instance) {
-            queue.waiting.push_back(Request::Split(Arc::clone(shard)));
+        if !queue.closed && queue.asked.insert((job, shard.instance)) {
+            queue.waiting.push_back((job, shard.instance, Arc::downgrade(shard)));
             self.changed.notify_one();
         }
     }
@@ -117,16 +125,13 @@ impl Requests {
             if queue.closed {
                 return Next::Closed;
             }
-            if let Some(request) = queue.waiting.pop_front() {
-                match &request {
-                    Request::Reorganize(shard) => {
-                        queue.shards.remove(&shard.instance);
-                    }
-                    Request::Split(shard) => {
-                        queue.splits.remove(&shard.instance);
-                    }
-                }
-                return Next::Request(request);
+            while let Some((job, instance, shard)) = queue.waiting.pop_front() {
+                queue.asked.remove(&(job, instance));
+                let Some(shard) = shard.upgrade() else { continue };
+                return Next::Request(match job {
+                    Job::Reorganize => Request::Reorganize(shard),
+                    Job::Split => Request::Split(shard),
+                });
             }
             if self.changed.wait_until(&mut queue, until).timed_out() {
                 return if queue.closed { Next::Closed } else { Next::Nothing };
@@ -212,7 +217,11 @@ mod tests {
         let first = shard(1);
         requests.reorganize(&first);
         requests.reorganize(&first);
-        requests.split(&shard(2));
+        let (gone, third) = (shard(2), shard(3));
+        requests.reorganize(&gone);
+        requests.split(&gone);
+        assert!(Arc::into_inner(gone).is_some(), "the queue keeps a shard in memory");
+        requests.split(&third);
         let next = || match requests.next(Instant::now()) {
             Next::Request(Request::Reorganize(_)) => "reorganize",
             Next::Request(Request::Split(_)) => "split",

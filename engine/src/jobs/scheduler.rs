@@ -19,8 +19,8 @@ const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// The same while writers wait for space.
 const AFTER_FAILURE_SHORT: Duration = Duration::from_millis(20);
 
-/// How often a thread looks for neighbours to merge.
-const BETWEEN_LOOKS: Duration = Duration::from_secs(5);
+/// How often a thread looks for what no write asks for. Without a write between two looks the engine is at rest.
+const BETWEEN_LOOKS: Duration = Duration::from_secs(2);
 
 /// The running threads.
 pub(crate) struct Scheduler {
@@ -92,6 +92,7 @@ const NICE: i32 = 2;
 fn run(core: &Core) {
     reclaimer::be_nice(NICE);
     let mut look_at = Instant::now() + BETWEEN_LOOKS;
+    let mut log_at_look = core.wal.appended_lsn();
     loop {
         let (job, result) = match core.requests.next(look_at) {
             Next::Closed => return,
@@ -104,6 +105,10 @@ fn run(core: &Core) {
             let merged = core.merge_if_due();
             let more = matches!(merged, Ok(true));
             rest_after_failure(core, "merge of shards", merged.map(drop));
+            if !more {
+                rest_after_failure(core, "reorganize", core.reorganize_at_rest(log_at_look));
+                log_at_look = core.wal.appended_lsn();
+            }
             look_at = Instant::now() + if more { Duration::ZERO } else { BETWEEN_LOOKS };
         }
     }

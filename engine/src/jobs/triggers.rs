@@ -13,6 +13,10 @@ const SCANNED_PART: usize = 64;
 /// entries: else one insert after the other would ask for one.
 const MEMORY_PART: usize = 16;
 const MEMORY_ENTRIES: usize = 64;
+/// A merge while nobody writes must have a part like this of the shard to gain from, and so many entries. A recent
+/// entry takes some seven times the memory of a sorted one: this is a twentieth of the shard's.
+const REST_PART: usize = 128;
+const REST_ENTRIES: usize = 1024;
 /// Deletes that no index file has yet, and their part of the shard, for whose sake a checkpoint is
 /// made early: only then a merge drops them, and until then scans have to pass them.
 const WAITING_DELETES: usize = 1 << 16;
@@ -71,6 +75,11 @@ pub(crate) fn reorganize_is_due(sizes: &ShardSizes, memory_full: bool) -> Option
         return Some(Reorganize::Memory);
     }
     None
+}
+
+/// Whether a merge is worth it once writes have ended, for the memory and the second look-up that it saves.
+pub(crate) fn reorganize_pays_at_rest(sizes: &ShardSizes) -> bool {
+    sizes.append_entries >= REST_ENTRIES.max(sizes.sorted_entries / REST_PART)
 }
 
 /// How long a writer pauses after its write, in microseconds: from three quarters of the append
@@ -170,6 +179,18 @@ mod tests {
         assert!(later > POLITE_CHECKPOINT && later < 1.0, "{later}");
         assert_eq!(checkpoint_duty(175, 100, false), 1.0);
         assert_eq!(checkpoint_duty(0, 100, true), 1.0);
+    }
+
+    #[test]
+    fn at_rest_a_few_recent_keys_cost_no_merge_of_a_large_shard() {
+        let pays = |append_entries, sorted_entries| {
+            reorganize_pays_at_rest(&ShardSizes {
+                sorted_entries,
+                ..sizes(append_entries, 1 << 20)
+            })
+        };
+        assert!(!pays(1023, 0) && pays(1024, 0));
+        assert!(!pays(9999, 1_280_000) && pays(10_000, 1_280_000));
     }
 
     fn sizes(append_entries: usize, append_capacity: usize) -> ShardSizes {

@@ -17,7 +17,7 @@ use crate::jobs::pace::Pace;
 use crate::jobs::triggers::{self, Reorganize, ShardSizes};
 use crate::stats::Counters;
 use crate::sync::primitives::{MutexGuard, thread};
-use crate::types::{ShardId, Value};
+use crate::types::{Lsn, ShardId, Value};
 
 /// While somebody else merges. It is the rest of a merge that is waited for, or its freeze.
 const LOOK_FOR_ROOM_EVERY: Duration = Duration::from_millis(1);
@@ -40,6 +40,25 @@ impl Core {
             Some(id) if !found => Err(Error::invalid(format!("shard_id {id} is not on this node"))),
             _ => Ok(()),
         }
+    }
+
+    /// Merges the append regions that are worth it, for as long as the log ends at `lsn` and no other job waits.
+    /// Without writes nothing else would.
+    pub(crate) fn reorganize_at_rest(&self, lsn: Lsn) -> Result<()> {
+        let is_at_rest = || {
+            self.wal.appended_lsn() == lsn
+                && self.check_writable().is_ok()
+                && !self.requests.any_waits()
+                && !self.requests.is_closed()
+        };
+        for shard in self.store.shards_in_turn().take_while(|_| is_at_rest()) {
+            let pays = triggers::reorganize_pays_at_rest(&sizes(&shard.load()));
+            if pays && let Some(structural) = shard.structural.try_lock() {
+                Counters::add(&self.store.counters.reorganizes_early, 1);
+                self.reorganize_held(&shard, 1, structural)?;
+            }
+        }
+        Ok(())
     }
 
     /// Merges a shard whose append region has at least `min_entries`, or that was left frozen. A

@@ -7,6 +7,7 @@ use crate::api::{Condition, ScanOptions};
 use crate::core::Core;
 use crate::error::ErrorKind;
 use crate::io::OsDisk;
+use crate::jobs::Scheduler;
 use crate::jobs::triggers::Reorganize;
 use crate::options::Options;
 use crate::recovery;
@@ -152,4 +153,22 @@ fn the_longest_freeze_is_counted() {
         }
     }
     panic!("{} us", longest_us());
+}
+
+#[test]
+fn recent_keys_are_merged_once_writes_have_ended() {
+    let mut bench = Bench::new(Options { background: true, ..Options::for_tests() });
+    let before = bench.core.wal.appended_lsn();
+    bench.put(2000);
+    assert_eq!(bench.due(), None);
+    bench.core.reorganize_at_rest(before).unwrap();
+    assert_eq!(bench.append().0, 2000, "somebody has written since");
+
+    let core = Arc::new(bench.core);
+    let _scheduler = Scheduler::start(&core).unwrap();
+    let until = Instant::now() + Duration::from_secs(60);
+    while core.recount_memory().sorted_entries < 2000 {
+        assert!(Instant::now() < until, "no merge at rest");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
