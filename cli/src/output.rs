@@ -181,6 +181,12 @@ pub fn bytes_text(bytes: u64) -> String {
     format!("{value:.1} {}", UNITS[unit])
 }
 
+/// A number with its noun, which gets an `s` unless the number is 1.
+pub fn count_text(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
 /// A time for people.
 pub fn micros_text(us: u64) -> String {
     match us {
@@ -210,6 +216,10 @@ mod tests {
 
     #[test]
     fn sizes_and_times_read_well() {
+        assert_eq!(
+            [0, 1, 11].map(|count| count_text(count, "key")),
+            ["0 keys", "1 key", "11 keys"]
+        );
         assert_eq!(bytes_text(0), "0 B");
         assert_eq!(bytes_text(1023), "1023 B");
         assert_eq!(bytes_text(1536), "1.5 KiB");

@@ -18,7 +18,7 @@ use super::engine_backup::open_folder;
 use super::{backup_restore, node_backup, node_target};
 use crate::context::{Context, node_admin_on};
 use crate::failure::{Failure, Result};
-use crate::output::bytes_text;
+use crate::output::{bytes_text, count_text};
 use crate::transfer::Progress;
 
 const EXAMPLES: &str = "\
@@ -150,7 +150,8 @@ async fn create(dest: &Path, bytes_per_second: u64, context: &Context) -> Result
                 .map_err(|error| Failure::io(format!("remove {}", folder.display()), &error))?;
         }
         progress.finish();
-        let (nodes, shards) = (map.nodes.len(), map.shards.len());
+        let (nodes, shards) =
+            (count_text(map.nodes.len(), "node"), count_text(map.shards.len(), "shard"));
         return context.output.either(
             || {
                 json!({
@@ -161,9 +162,7 @@ async fn create(dest: &Path, bytes_per_second: u64, context: &Context) -> Result
             || {
                 let (new, kept) = (bytes_text(new_bytes), bytes_text(kept_bytes));
                 let dest = dest.display();
-                format!(
-                    "{nodes} nodes with {shards} shards in {dest}: {new} copied, {kept} were there"
-                )
+                format!("{nodes} with {shards} in {dest}: {new} copied, {kept} were there")
             },
         );
     }

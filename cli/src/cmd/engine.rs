@@ -14,7 +14,7 @@ use super::shard::key_text;
 use super::{engine_backup, engine_repair};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::output::{Grid, bytes_text, printable};
+use crate::output::{Grid, bytes_text, count_text, printable};
 
 const EXAMPLES: &str = "\
 DIR is a server's data directory (for `vmemkv dev`: vmemkv-data/server); the server must be stopped.
@@ -146,8 +146,8 @@ fn report_json(report: &VerifyReport) -> Value {
 fn report_text(report: &VerifyReport) -> String {
     let mut lines: Vec<String> = report.problems.iter().map(|problem| printable(problem)).collect();
     lines.push(format!(
-        "{} records, {}, checked: {}",
-        report.records,
+        "{}, {}, checked: {}",
+        count_text(report.records, "record"),
         bytes_text(report.bytes),
         if lines.is_empty() { "all well" } else { "problems as above" }
     ));

@@ -13,6 +13,7 @@ use super::node::{state_name, to_json};
 use super::node_target::{id_of, list};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
+use crate::output::count_text;
 
 /// How often the node is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -55,7 +56,9 @@ pub(super) async fn run(args: &DrainArgs, context: &Context) -> Result {
         || to_json(&node),
         || match node.shards {
             0 => format!("node {node_id} is drained: `vmemkv node remove {node_id}` takes it out"),
-            shards => format!("node {node_id} is being drained; it has {shards} shards"),
+            shards => {
+                format!("node {node_id} is being drained; it has {}", count_text(shards, "shard"))
+            }
         },
     )
 }
@@ -88,8 +91,8 @@ async fn wait(context: &Context, mut node: v1::Node) -> Result<v1::Node> {
             Err(failure) => return Err(failure.with_hint(goes_on)),
         }
         if context.globals.timeout.is_some_and(|limit| began.elapsed() >= limit) {
-            let shards = node.shards;
-            let message = format!("node {node_id} is not drained in time: it has {shards} shards");
+            let shards = count_text(node.shards, "shard");
+            let message = format!("node {node_id} is not drained in time: it has {shards}");
             return Err(Failure::timed_out(message).with_hint(goes_on));
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -120,7 +123,8 @@ fn line(node_id: u64, left: &Left, is_json: bool) -> String {
         return left.to_string();
     }
     let waits = if reason.is_empty() { String::new() } else { format!(", waits: {reason}") };
-    format!("node {node_id}: {shards} shards left, {operations} operations run{waits}")
+    let (shards, operations) = (count_text(shards, "shard"), count_text(operations, "operation"));
+    format!("node {node_id}: {shards} left, {operations} running{waits}")
 }
 
 #[cfg(test)]

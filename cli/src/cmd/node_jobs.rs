@@ -9,7 +9,7 @@ use vmemkv_proto::v1;
 use super::node_target::find;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::output::{bytes_text, micros_text, printable};
+use crate::output::{bytes_text, count_text, micros_text, printable};
 
 /// The node that a command acts on.
 #[derive(Args, Clone, Debug)]
@@ -107,7 +107,13 @@ pub(super) async fn reorganize(args: &ReorganizeArgs, context: &Context) -> Resu
                 "node_id": node.node_id, "shards": done.shards, "duration_us": done.duration_us,
             })
         },
-        || format!("reorganized {} shards in {}", done.shards, micros_text(done.duration_us)),
+        || {
+            format!(
+                "reorganized {} in {}",
+                count_text(done.shards, "shard"),
+                micros_text(done.duration_us)
+            )
+        },
     )
 }
 
@@ -145,9 +151,13 @@ pub(super) async fn defragment(args: &DefragmentArgs, context: &Context) -> Resu
                     ),
                 };
             }
+            if done.segments == 0 && !done.short_of_space {
+                return "nothing to free: no full, checkpointed segment has enough dead bytes"
+                    .into();
+            }
             format!(
-                "{} segments will be free at the next checkpoint: {} dead, {} copied, in {}",
-                done.segments,
+                "{} will be free at the next checkpoint: {} dead, {} copied, in {}",
+                count_text(done.segments, "segment"),
                 bytes_text(done.bytes_freed),
                 bytes_text(done.bytes_moved),
                 micros_text(done.duration_us)
@@ -176,8 +186,8 @@ pub(super) async fn verify(args: &VerifyArgs, context: &Context) -> Result {
             let mut lines: Vec<String> =
                 found.problems.iter().map(|problem| printable(problem)).collect();
             lines.push(format!(
-                "{} records, {}, checked in {}: {}",
-                found.records_checked,
+                "{}, {}, checked in {}: {}",
+                count_text(found.records_checked, "record"),
                 bytes_text(found.bytes_checked),
                 micros_text(found.duration_us),
                 if lines.is_empty() { "all well" } else { "problems as above" }

@@ -13,6 +13,7 @@ use super::node::{state_name, to_json};
 use super::node_target::{id_of, list};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
+use crate::output::count_text;
 
 /// How often the node is looked at, and how often a line is written.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -90,7 +91,8 @@ fn line(node: &v1::Node, waited: Duration, is_json: bool) -> String {
         return json!({ "node_id": node_id, "shards": shards, "waited_s": waited_s }).to_string();
     }
     format!(
-        "node {node_id}: waiting for the end of its lease, {waited_s} s; it owns {shards} shards"
+        "node {node_id}: waiting for the end of its lease, {waited_s} s; it owns {}",
+        count_text(shards, "shard")
     )
 }
 

@@ -18,6 +18,7 @@ use vmemkv_router::state::Restored;
 use super::server::path_text;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
+use crate::output::count_text;
 
 /// Flags of `vmemkv router recover`.
 #[derive(Args, Clone, Debug)]
@@ -72,9 +73,10 @@ pub(super) async fn run(args: &RecoverArgs, context: &Context) -> Result {
         },
         || {
             let begun = format!(
-                "cluster {cluster_id}, generation {generation}: {} servers with {shards} shards\n\
+                "cluster {cluster_id}, generation {generation}: {} with {}\n\
                  start each new router with an empty --data and --recovered {out}",
-                servers.len()
+                count_text(servers.len(), "server"),
+                count_text(shards, "shard")
             );
             match lost_ranges {
                 0 => begun,
