@@ -9,6 +9,7 @@ mod amplification;
 mod apexstore;
 mod args;
 mod bulk;
+mod cell_task;
 mod checkpoint;
 mod cluster;
 mod command;

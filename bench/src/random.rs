@@ -16,6 +16,8 @@ use crate::workload::Flavour;
 pub(crate) enum Stream {
     /// The timed window.
     Window,
+    /// That of one of several rounds.
+    Round(u32),
     /// Before it.
     WarmUp,
     /// After it.
@@ -26,6 +28,7 @@ pub(crate) enum Stream {
 pub(crate) fn generator(stream: Stream, thread: usize) -> StdRng {
     let stream: u64 = match stream {
         Stream::Window => 42,
+        Stream::Round(round) => 42 + (u64::from(round) << 16),
         Stream::WarmUp => 0x1000_0000_0000,
         Stream::Verify => 0x2000_0000_0000,
     };
@@ -129,6 +132,7 @@ mod tests {
         };
         assert_eq!(first(Stream::Window, 1), first(Stream::Window, 1));
         assert_ne!(first(Stream::Window, 1), first(Stream::Window, 2));
+        assert_ne!(first(Stream::Round(0), 1), first(Stream::Round(1), 1));
         assert_ne!(first(Stream::Window, 1), first(Stream::WarmUp, 1));
     }
 

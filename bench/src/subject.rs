@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use crate::command::{CellTask, prepare};
+use crate::cell_task::CellTask;
+use crate::command::prepare;
 use crate::corpus::{Corpus, Scratch};
 use crate::output::CellResult;
-use crate::runner::{self, Limit, page_cache};
+use crate::runner::{Limit, page_cache};
 use crate::store::StoreName;
 use crate::system;
-use crate::task::Task;
 use crate::workload::{After, Cell, name};
 
 /// A store that is measured in a cell.
@@ -31,6 +31,8 @@ pub(crate) struct Subject<'a> {
     keeps_copy: bool,
     after: Option<After>,
     batch: u16,
+    /// Those measured so far.
+    windows: u32,
 }
 
 impl<'a> Subject<'a> {
@@ -58,6 +60,7 @@ impl<'a> Subject<'a> {
             keeps_copy: true,
             after: None,
             batch: 1,
+            windows: 0,
         })
     }
 
@@ -101,19 +104,22 @@ impl<'a> Subject<'a> {
                 eprintln!("vmemkv-bench: {left} bytes of the data stay in the page cache");
             }
         }
-        let task = Task::Cell(CellTask::new(
-            Cell { seconds, ..self.cell },
-            self.corpus.store,
+        let task = CellTask {
+            cell: Cell { seconds, ..self.cell },
+            store: self.corpus.store.name(),
             data,
-            self.batch,
-        ));
-        let measured = runner::run::<(CellResult, _)>(&task, limit);
+            batch: self.batch,
+            round: self.windows,
+            is_in_memory: limit.is_none(),
+        };
+        self.windows += 1;
+        let measured = task.run(limit);
         if !self.keeps_copy && !self.cell.workload.only_reads() {
             self.scratch.clear(&self.name)?;
         }
-        let ((result, problems), limit) = measured?;
+        let (result, problems) = measured?;
         let batch = Some(self.batch).filter(|keys| *keys > 1);
-        Ok((CellResult { limit, after: self.after.map(name), batch, ..result }, problems))
+        Ok((CellResult { after: self.after.map(name), batch, ..result }, problems))
     }
 
     /// The data for the next window.

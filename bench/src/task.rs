@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    amplification, checkpoint, cluster, command, defragment, jobs, memory, recovery, service,
+    amplification, cell_task, checkpoint, cluster, defragment, jobs, memory, recovery, service,
     splits,
 };
 
@@ -14,7 +14,7 @@ use crate::{
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Task {
     /// `engine` and `compare`: one window of a cell.
-    Cell(command::CellTask),
+    Cell(cell_task::CellTask),
     /// `recovery`, before a clean stop.
     RecoveryLoad(recovery::Load),
     /// `recovery`, after it.
@@ -49,7 +49,7 @@ impl Task {
     /// Does it; the answers go to standard output.
     pub(crate) fn run(&self) -> Result<()> {
         match self {
-            Self::Cell(task) => command::measure_cell(task),
+            Self::Cell(task) => task.measure(),
             Self::RecoveryLoad(task) => recovery::load(task),
             Self::RecoveryOpen(task) => recovery::open(task),
             Self::RecoveryWrite(task) => recovery::write(task),

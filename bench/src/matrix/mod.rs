@@ -231,7 +231,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn cells(&mut self) -> Result<()> {
-        let stores: Vec<_> = self.contestants.iter().map(Contestant::full_name).collect();
+        let stores: Vec<_> = self.contestants.iter().map(Contestant::measured).collect();
         let mut groups = self.arguments.wanted().groups();
         for group in &mut groups {
             let anew = self.arguments.anew;

@@ -5,7 +5,7 @@
 
 use clap::ValueEnum;
 
-use crate::results::{COMMIT, Results};
+use crate::results::{COMMIT, MeasuredStore, Results};
 use crate::workload::{Cell, Flavour, Scenario, Touch, Workload, name};
 
 /// What to measure; an empty list means all there are.
@@ -71,17 +71,27 @@ fn all_or<T: ValueEnum + Clone>(wanted: &[T]) -> Vec<T> {
     if wanted.is_empty() { T::value_variants().to_vec() } else { wanted.to_vec() }
 }
 
-/// Whether the results have the cell, with as many records and every one of the stores (`name:config`);
-/// `anew`: and of the commit that this program is.
-pub(super) fn is_there(results: &Results, cell: &Cell, stores: &[String], anew: bool) -> bool {
+/// Whether the results have the cell, with as many records and a sound figure of every one of the stores in its
+/// version; `anew`: and of the commit that this program is.
+pub(super) fn is_there(
+    results: &Results,
+    cell: &Cell,
+    stores: &[MeasuredStore],
+    anew: bool,
+) -> bool {
     let key = (name(cell.flavour), name(cell.scenario), name(cell.workload), cell.threads);
     let key = (key.0.as_str(), key.1.as_str(), key.2.as_str(), key.3);
     results.cells.iter().any(|known| {
-        let names = known.stores.iter().map(|one| format!("{}:{}", one.store, one.config));
-        let names: Vec<_> = names.collect();
+        let has = |wanted: &MeasuredStore| {
+            let mut sound = known.stores.iter().filter(|one| one.failure.is_none() && one.verified);
+            sound.any(|one| {
+                (&one.store, &one.config, &one.version)
+                    == (&wanted.store, &wanted.config, &wanted.version)
+            })
+        };
         known.key() == key
             && known.records == cell.records
-            && stores.iter().all(|store| names.contains(store))
+            && stores.iter().all(has)
             && (!anew || known.origin.commit == COMMIT)
     })
 }
@@ -89,7 +99,7 @@ pub(super) fn is_there(results: &Results, cell: &Cell, stores: &[String], anew: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::results::{MeasuredCell, MeasuredStore};
+    use crate::results::MeasuredCell;
 
     fn everything() -> Wanted {
         Wanted {
@@ -133,7 +143,12 @@ mod tests {
     fn a_cell_is_there_if_all_of_it_is() {
         let cell = everything().groups()[0][0];
         let mut results = Results::empty();
-        let ours = ["vmemkv:inline".to_owned()];
+        let store = |name: &str| MeasuredStore {
+            store: name.into(),
+            verified: true,
+            ..MeasuredStore::default()
+        };
+        let ours = [store("vmemkv")];
         assert!(!is_there(&results, &cell, &ours, false));
         let mut known = MeasuredCell {
             scenario: name(cell.scenario),
@@ -143,14 +158,17 @@ mod tests {
             records: cell.records,
             ..MeasuredCell::default()
         };
-        let (store, config) = ("vmemkv".into(), "inline".into());
-        known.stores.push(MeasuredStore { store, config, ..MeasuredStore::default() });
+        known.stores.push(store("vmemkv"));
+        known.stores.push(MeasuredStore { failure: Some("disk full".into()), ..store("rocksdb") });
         known.origin.commit = "another".into();
         results.put(known.clone());
         assert!(is_there(&results, &cell, &ours, false));
         assert!(!is_there(&results, &cell, &ours, true), "of another commit");
-        let more = [ours[0].clone(), "lmdb:seed".into()];
+        let more = [store("vmemkv"), store("lmdb")];
         assert!(!is_there(&results, &cell, &more, false), "a store is missing");
+        assert!(!is_there(&results, &cell, &[store("rocksdb")], false), "it has failed");
+        let newer = [MeasuredStore { version: "2".into(), ..store("vmemkv") }];
+        assert!(!is_there(&results, &cell, &newer, false), "of another version");
         known.records += 1;
         results.put(known);
         assert!(!is_there(&results, &cell, &ours, false), "of another corpus");

@@ -97,6 +97,13 @@ impl Cgroup {
         fs::write(&file, "0").with_context(|| format!("write {}", file.display()))
     }
 
+    /// Takes the limit away.
+    pub(crate) fn lift(&self) -> Result<()> {
+        let limit = self.file("memory.limit_in_bytes", "memory.max");
+        fs::write(&limit, if self.version == Version::V1 { "-1" } else { "max" })
+            .with_context(|| format!("write {}", limit.display()))
+    }
+
     /// Its directory.
     pub(crate) fn path(&self) -> &Path {
         &self.path

@@ -141,6 +141,14 @@ impl Measured {
         serde_json::from_str(&line).with_context(|| format!("the measured process said {line:?}"))
     }
 
+    /// Lets it go on without its limit. What that did until now, if there was one.
+    pub(crate) fn lift_limit(&self) -> Result<Option<LimitReport>> {
+        let Some(limits) = &self.limits else { return Ok(None) };
+        let report = limits.report();
+        limits.cgroup.lift()?;
+        Ok(Some(report))
+    }
+
     /// Its process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()

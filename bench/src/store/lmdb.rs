@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use heed::types::Bytes;
-use heed::{Database, Env, EnvFlags, EnvOpenOptions, RwTxn};
+use heed::{Database, Env, EnvFlags, EnvOpenOptions, FlagSetMode, RwTxn};
 
 use super::rival::Configuration;
 use super::{Pair, Store};
@@ -69,26 +69,33 @@ impl Lmdb {
         transaction.commit()?;
         Ok(true)
     }
+
+    /// Commits what `apply` does without a sync: keys in random order would have most pages written for each.
+    fn unsynced(&self, apply: impl FnOnce(&mut RwTxn<'_>) -> heed::Result<()>) -> Result<()> {
+        // SAFETY: a load has one thread, and a corpus whose load did not end is made anew.
+        let set = |mode| unsafe { self.env.set_flags(EnvFlags::NO_SYNC, mode) };
+        let mut transaction = self.env.write_txn()?;
+        apply(&mut transaction)?;
+        set(FlagSetMode::Enable)?;
+        let committed = transaction.commit();
+        set(FlagSetMode::Disable)?;
+        Ok(committed?)
+    }
 }
 
 impl Store for Lmdb {
     fn load(&self, pairs: Vec<Pair>) -> Result<()> {
-        let mut transaction = self.env.write_txn()?;
-        for (key, value) in &pairs {
-            self.table.put(&mut transaction, key, value)?;
-        }
-        Ok(transaction.commit()?)
+        self.unsynced(|transaction| {
+            pairs.iter().try_for_each(|(key, value)| self.table.put(transaction, key, value))
+        })
     }
 
     fn unload(&self, keys: Vec<Vec<u8>>) -> Result<()> {
-        for keys in keys.chunks(UNLOADED_TOGETHER) {
-            let mut transaction = self.env.write_txn()?;
-            for key in keys {
-                self.table.delete(&mut transaction, key)?;
-            }
-            transaction.commit()?;
-        }
-        Ok(())
+        keys.chunks(UNLOADED_TOGETHER).try_for_each(|keys| {
+            self.unsynced(|transaction| {
+                keys.iter().try_for_each(|key| self.table.delete(transaction, key).map(drop))
+            })
+        })
     }
 
     fn settle(&self) -> Result<()> {
@@ -135,12 +142,7 @@ impl Store for Lmdb {
 
     fn count(&self) -> Result<u64> {
         let transaction = self.env.read_txn()?;
-        let mut keys = 0;
-        for entry in self.table.iter(&transaction)? {
-            entry?;
-            keys += 1;
-        }
-        Ok(keys)
+        Ok(self.table.len(&transaction)?)
     }
 
     fn reorganize(&self) -> Result<()> {

@@ -42,6 +42,10 @@ pub(crate) trait Store: Sync {
     fn unload(&self, keys: Vec<Vec<u8>>) -> Result<()>;
     /// Makes everything durable and brings the store into its resting shape.
     fn settle(&self) -> Result<()>;
+    /// Makes a store that was just opened like one that has taken writes for long, where that is faster.
+    fn warm_up_writes(&self) -> Result<()> {
+        Ok(())
+    }
     /// Hands the value to `read`; whether the key is there.
     fn get(&self, key: &[u8], read: &mut dyn FnMut(&[u8])) -> Result<bool>;
     /// Hands the values of several keys to `read`, in any order; how many are there. One by one, if the store has no
@@ -58,7 +62,7 @@ pub(crate) trait Store: Sync {
     /// Hands at most `limit` entries from `start` on to `read`, in key order; how many.
     fn scan(&self, start: &[u8], limit: usize, read: &mut dyn FnMut(&[u8], &[u8]))
     -> Result<usize>;
-    /// Counts the keys by visiting them.
+    /// The exact number of keys.
     fn count(&self) -> Result<u64>;
     /// Forces the store to reorganize; nothing for a store that has no such thing.
     fn reorganize(&self) -> Result<()>;

@@ -110,6 +110,16 @@ unsafe extern "C" {
         value: *const c_char,
         value_bytes: usize,
     );
+    pub(super) fn rocksdb_writebatch_put_log_data(
+        batch: *mut WriteBatch,
+        data: *const c_char,
+        bytes: usize,
+    );
+    pub(super) fn rocksdb_writebatch_singledelete(
+        batch: *mut WriteBatch,
+        key: *const c_char,
+        key_bytes: usize,
+    );
     pub(super) fn rocksdb_writebatch_delete(
         batch: *mut WriteBatch,
         key: *const c_char,
@@ -133,6 +143,11 @@ unsafe extern "C" {
     pub(super) fn rocksdb_readoptions_destroy(options: *mut ReadOptions);
     pub(super) fn rocksdb_writeoptions_create() -> *mut WriteOptions;
     pub(super) fn rocksdb_writeoptions_destroy(options: *mut WriteOptions);
+    #[cfg(feature = "rivals")]
+    pub(super) fn rocksdb_readoptions_set_allow_unprepared_value(
+        options: *mut ReadOptions,
+        value: c_uchar,
+    );
     pub(super) fn rocksdb_writeoptions_set_sync(options: *mut WriteOptions, value: c_uchar);
     pub(super) fn rocksdb_writeoptions_disable_WAL(options: *mut WriteOptions, value: c_int);
     pub(super) fn rocksdb_flushoptions_create() -> *mut FlushOptions;
@@ -198,6 +213,9 @@ unsafe extern "C" {
         options: *mut TableOptions,
         value: c_int,
     );
+    #[cfg(feature = "rivals")]
+    pub(super) fn rocksdb_cache_create_hyper_clock(bytes: usize, entry_bytes: usize) -> *mut Cache;
+    #[cfg(feature = "rivals-system")]
     pub(super) fn rocksdb_cache_create_lru(bytes: usize) -> *mut Cache;
     pub(super) fn rocksdb_cache_destroy(cache: *mut Cache);
     pub(super) fn rocksdb_filterpolicy_create_bloom_full(bits_per_key: f64) -> *mut FilterPolicy;

@@ -13,7 +13,7 @@ use std::ptr;
 
 use anyhow::{Result, bail};
 
-use options::Options;
+use options::{Options, TUNED_BUFFER_BYTES, opens_what_was_used_again};
 
 use super::rival::Configuration;
 use super::{Pair, Store};
@@ -25,6 +25,8 @@ pub(super) const VERSION: &str = env!("ROCKSDB_VERSION");
 pub(super) struct RocksDb {
     database: *mut ffi::Database,
     read: *mut ffi::ReadOptions,
+    /// Blob files are not read, by versions that can leave them out.
+    keys: *mut ffi::ReadOptions,
     /// The log is synced.
     durable: *mut ffi::WriteOptions,
     /// Nothing is synced: `settle` makes such writes durable.
@@ -45,17 +47,20 @@ impl RocksDb {
         let database = checked(|complaint| unsafe {
             ffi::rocksdb_open(options.as_ptr(), path.as_ptr(), complaint)
         })?;
-        // SAFETY: makes three objects, which `drop` destroys, and sets two of them.
-        let (read, durable, load) = unsafe {
+        // SAFETY: makes four objects, which `drop` destroys, and sets them.
+        let (read, keys, durable, load) = unsafe {
             let durable = ffi::rocksdb_writeoptions_create();
             ffi::rocksdb_writeoptions_set_sync(durable, 1);
             let load = ffi::rocksdb_writeoptions_create();
             // Logs that are used again leave no choice.
             let without_log = configuration == Configuration::Seed;
             ffi::rocksdb_writeoptions_disable_WAL(load, without_log.into());
-            (ffi::rocksdb_readoptions_create(), durable, load)
+            let keys = ffi::rocksdb_readoptions_create();
+            #[cfg(feature = "rivals")]
+            ffi::rocksdb_readoptions_set_allow_unprepared_value(keys, 1);
+            (ffi::rocksdb_readoptions_create(), keys, durable, load)
         };
-        Ok(Self { database, read, durable, load, configuration })
+        Ok(Self { database, read, keys, durable, load, configuration })
     }
 
     /// Hands over the value of a key where it lies; none if the key is absent.
@@ -98,11 +103,49 @@ impl RocksDb {
         written
     }
 
-    /// Hands the entries from `start` on to `read` while it says so.
-    fn visit(&self, start: &[u8], mut read: impl FnMut(&[u8], &[u8]) -> bool) -> Result<()> {
+    /// Writes the write buffer to a file, and begins another log.
+    fn flush(&self) -> Result<()> {
+        // SAFETY: the options are there until they are destroyed, after the call that takes them.
+        unsafe {
+            let options = ffi::rocksdb_flushoptions_create();
+            let flushed =
+                checked(|complaint| ffi::rocksdb_flush(self.database, options, complaint));
+            ffi::rocksdb_flushoptions_destroy(options);
+            flushed
+        }
+    }
+
+    /// Takes the log to its usual length and ends it, with no trace in the data.
+    fn use_up_log(&self) -> Result<()> {
+        const KEY: &[u8] = b"~";
+        let filler = [0; 4096];
+        for _ in 0..TUNED_BUFFER_BYTES / filler.len() {
+            let (data, bytes) = parts(&filler);
+            // SAFETY: the batch is there, and copies the data.
+            self.write_batch(|batch| unsafe {
+                ffi::rocksdb_writebatch_put_log_data(batch, data, bytes);
+            })?;
+        }
+        // An empty buffer is not flushed. This pair syncs the log, and comes to nothing in the flush.
+        self.put(KEY, b"")?;
+        let (key, bytes) = parts(KEY);
+        // SAFETY: the batch is there, and copies the key.
+        self.write_batch(|batch| unsafe {
+            ffi::rocksdb_writebatch_singledelete(batch, key, bytes);
+        })?;
+        self.flush()
+    }
+
+    /// Hands the entries from `start` on to `read` while it says so. `options` are ours.
+    fn visit(
+        &self,
+        options: *const ffi::ReadOptions,
+        start: &[u8],
+        mut read: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<()> {
         let (start, bytes) = parts(start);
         // SAFETY: database and options outlive the iterator, which `drop` destroys.
-        let cursor = Cursor(unsafe { ffi::rocksdb_create_iterator(self.database, self.read) });
+        let cursor = Cursor(unsafe { ffi::rocksdb_create_iterator(self.database, options) });
         // SAFETY: the iterator is there, and the key until the call returns.
         unsafe { ffi::rocksdb_iter_seek(cursor.0, start, bytes) };
         while let Some((key, value)) = cursor.entry() {
@@ -138,17 +181,18 @@ impl Store for RocksDb {
     }
 
     fn settle(&self) -> Result<()> {
-        // SAFETY: the options are there until they are destroyed, after the call that takes them.
-        let flushed = unsafe {
-            let options = ffi::rocksdb_flushoptions_create();
-            let flushed =
-                checked(|complaint| ffi::rocksdb_flush(self.database, options, complaint));
-            ffi::rocksdb_flushoptions_destroy(options);
-            flushed
-        };
-        flushed?;
+        self.flush()?;
         // The seeds' harness leaves its corpus as the load left it.
         if self.configuration == Configuration::Tuned { self.defragment() } else { Ok(()) }
+    }
+
+    /// Only logs of the same process are used again, from its third one on.
+    fn warm_up_writes(&self) -> Result<()> {
+        if self.configuration == Configuration::Tuned && opens_what_was_used_again(VERSION) {
+            self.use_up_log()?;
+            self.use_up_log()?;
+        }
+        Ok(())
     }
 
     fn get(&self, key: &[u8], read: &mut dyn FnMut(&[u8])) -> Result<bool> {
@@ -195,7 +239,7 @@ impl Store for RocksDb {
     ) -> Result<usize> {
         let mut entries = 0;
         if limit > 0 {
-            self.visit(start, |key, value| {
+            self.visit(self.read, start, |key, value| {
                 read(key, value);
                 entries += 1;
                 entries < limit
@@ -206,7 +250,7 @@ impl Store for RocksDb {
 
     fn count(&self) -> Result<u64> {
         let mut keys = 0;
-        self.visit(&[], |_, _| {
+        self.visit(self.keys, &[], |_, _| {
             keys += 1;
             true
         })?;
@@ -239,6 +283,7 @@ impl Drop for RocksDb {
         unsafe {
             ffi::rocksdb_close(self.database);
             ffi::rocksdb_readoptions_destroy(self.read);
+            ffi::rocksdb_readoptions_destroy(self.keys);
             ffi::rocksdb_writeoptions_destroy(self.durable);
             ffi::rocksdb_writeoptions_destroy(self.load);
         }

@@ -12,6 +12,8 @@ use crate::store::rival::Configuration;
 use crate::system;
 
 const MIB: u64 = 1 << 20;
+/// A write buffer of `tuned`, and so about the length of a log.
+pub(super) const TUNED_BUFFER_BYTES: usize = 64 << 20;
 const YES: c_uchar = 1;
 const NO_COMPRESSION: c_int = 0;
 const SKIP_WHAT_CANNOT_BE_READ: c_int = 3;
@@ -20,7 +22,7 @@ const BINARY_SEARCH_AND_HASH: c_int = 1;
 
 /// Before version 9 an open could search for ever in a log that had been used again
 /// (<https://github.com/facebook/rocksdb/issues/11968>).
-fn opens_what_was_used_again(version: &str) -> bool {
+pub(super) fn opens_what_was_used_again(version: &str) -> bool {
     let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
     major.is_some_and(|major| major >= 9)
 }
@@ -68,7 +70,7 @@ impl Options {
     fn tune(&self, memory_bytes: u64, data_bytes: u64, blobs: bool) {
         let cache_bytes = memory_bytes / 8 * 5;
         // Few and small ones: each that is not flushed is searched by every read.
-        self.set(ffi::rocksdb_options_set_write_buffer_size, 64 << 20);
+        self.set(ffi::rocksdb_options_set_write_buffer_size, TUNED_BUFFER_BYTES);
         self.set(ffi::rocksdb_options_set_max_write_buffer_number, 4);
         // A sync of a log that grows writes its new length as well. RocksDB uses logs again only if it
         // may skip what it cannot read, and ignores the option otherwise.
@@ -91,6 +93,10 @@ impl Options {
         // keeps its own references to the cache, owns the filter policy from the call that hands it
         // over, and copies the table options.
         unsafe {
+            // It takes no lock for a hit, and with 0 finds the size of entries itself.
+            #[cfg(feature = "rivals")]
+            let cache = ffi::rocksdb_cache_create_hyper_clock(cache_bytes as usize, 0);
+            #[cfg(feature = "rivals-system")]
             let cache = ffi::rocksdb_cache_create_lru(cache_bytes as usize);
             let table = ffi::rocksdb_block_based_options_create();
             ffi::rocksdb_block_based_options_set_block_cache(table, cache);
