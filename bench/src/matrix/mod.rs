@@ -51,7 +51,7 @@ pub(crate) struct MatrixArguments {
     /// Also take over what this results file has and `--out` lacks, such as a store measured elsewhere
     #[arg(long, value_name = "FILE")]
     merge: Vec<PathBuf>,
-    /// Measure again what another commit of vmemkv has measured
+    /// Measure again what another commit of vmemkv has measured, and what has failed
     #[arg(long)]
     anew: bool,
     /// Begin nothing new after so many minutes

@@ -71,8 +71,8 @@ fn all_or<T: ValueEnum + Clone>(wanted: &[T]) -> Vec<T> {
     if wanted.is_empty() { T::value_variants().to_vec() } else { wanted.to_vec() }
 }
 
-/// Whether the results have the cell, with as many records and a sound figure of every one of the stores in its
-/// version; `anew`: and of the commit that this program is.
+/// Whether the results have the cell, with as many records and every one of the stores in its
+/// version; `anew`: and of the commit that this program is, and none has failed.
 pub(super) fn is_there(
     results: &Results,
     cell: &Cell,
@@ -83,8 +83,8 @@ pub(super) fn is_there(
     let key = (key.0.as_str(), key.1.as_str(), key.2.as_str(), key.3);
     results.cells.iter().any(|known| {
         let has = |wanted: &MeasuredStore| {
-            let mut sound = known.stores.iter().filter(|one| one.failure.is_none() && one.verified);
-            sound.any(|one| {
+            let mut found = known.stores.iter().filter(|one| !anew || one.failure.is_none());
+            found.any(|one| {
                 (&one.store, &one.config, &one.version)
                     == (&wanted.store, &wanted.config, &wanted.version)
             })
@@ -143,11 +143,7 @@ mod tests {
     fn a_cell_is_there_if_all_of_it_is() {
         let cell = everything().groups()[0][0];
         let mut results = Results::empty();
-        let store = |name: &str| MeasuredStore {
-            store: name.into(),
-            verified: true,
-            ..MeasuredStore::default()
-        };
+        let store = |name: &str| MeasuredStore { store: name.into(), ..MeasuredStore::default() };
         let ours = [store("vmemkv")];
         assert!(!is_there(&results, &cell, &ours, false));
         let mut known = MeasuredCell {
@@ -166,7 +162,11 @@ mod tests {
         assert!(!is_there(&results, &cell, &ours, true), "of another commit");
         let more = [store("vmemkv"), store("lmdb")];
         assert!(!is_there(&results, &cell, &more, false), "a store is missing");
-        assert!(!is_there(&results, &cell, &[store("rocksdb")], false), "it has failed");
+        assert!(is_there(&results, &cell, &[store("rocksdb")], false), "a failure is a result");
+        known.origin.commit = COMMIT.into();
+        results.put(known.clone());
+        assert!(is_there(&results, &cell, &ours, true));
+        assert!(!is_there(&results, &cell, &[store("rocksdb")], true), "it has failed");
         let newer = [MeasuredStore { version: "2".into(), ..store("vmemkv") }];
         assert!(!is_there(&results, &cell, &newer, false), "of another version");
         known.records += 1;

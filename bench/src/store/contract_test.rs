@@ -56,6 +56,7 @@ fn what_was_loaded_and_what_was_written_is_there_after_a_reopen() {
         store.settle().expect("settle");
         store.close().expect("close");
         let store = reopen();
+        store.warm_up_writes().expect("warm up");
         assert_eq!(store.count().expect("count"), 2000);
         assert!(store.insert(b"new", b"value").expect("insert"));
         store.close().expect("close");

@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn progress_is_a_line_for_people_and_an_object_for_scripts() {
         let left = Left { shards: 3, operations: 2, reason: "no\nroom".into() };
-        assert!(line(7, &left, false).starts_with("node 7: 3 shards left, 2 operations run"));
+        assert!(line(7, &left, false).starts_with("node 7: 3 shards left, 2 operations running"));
         let text = line(7, &left, true);
         let json: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!((text.lines().count(), &json["shards"]), (1, &3.into()));

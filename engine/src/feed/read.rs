@@ -210,7 +210,8 @@ impl Core {
                 // It may have been shown a moment ago and not be in the log yet: who makes it holds
                 // its lock until then.
                 drop(index);
-                drop(shard.structural.lock());
+                let hurry = self.requests.hurry();
+                drop((shard.structural.lock(), hurry));
                 self.wal.wait(self.wal.appended_lsn())?;
                 self.feed.index.lock().know(shard.instance);
                 continue;

@@ -52,13 +52,19 @@ impl Core {
                 && !self.requests.is_closed()
         };
         for shard in self.store.shards_in_turn().take_while(|_| is_at_rest()) {
-            let pays = triggers::reorganize_pays_at_rest(&sizes(&shard.load()));
-            if pays && let Some(structural) = shard.structural.try_lock() {
+            let is_due = self.is_merged_at_rest(&shard.load());
+            if is_due && let Some(structural) = shard.structural.try_lock() {
                 Counters::add(&self.store.counters.reorganizes_early, 1);
                 self.reorganize_held(&shard, 1, structural)?;
             }
         }
         Ok(())
+    }
+
+    fn is_merged_at_rest(&self, bundle: &Bundle) -> bool {
+        // New keys are not to be refused for a merge that nobody needs; it makes at most a copy.
+        let most_bytes = self.memory.used_bytes() + bundle.memory_bytes() as u64;
+        triggers::reorganize_pays_at_rest(&sizes(bundle)) && most_bytes < self.memory.budget_bytes()
     }
 
     /// Merges a shard whose append region has at least `min_entries`, or that was left frozen. A

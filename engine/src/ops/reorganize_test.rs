@@ -157,12 +157,19 @@ fn the_longest_freeze_is_counted() {
 
 #[test]
 fn recent_keys_are_merged_once_writes_have_ended() {
-    let mut bench = Bench::new(Options { background: true, ..Options::for_tests() });
+    let memory_budget_bytes = Some(64 << 20);
+    let mut bench =
+        Bench::new(Options { background: true, memory_budget_bytes, ..Options::for_tests() });
     let before = bench.core.wal.appended_lsn();
     bench.put(2000);
     assert_eq!(bench.due(), None);
     bench.core.reorganize_at_rest(before).unwrap();
     assert_eq!(bench.append().0, 2000, "somebody has written since");
+    let memory = &bench.core.memory;
+    let others = memory.begin_merge((memory.budget_bytes() - memory.used_bytes() - 1) as usize);
+    bench.core.reorganize_at_rest(bench.core.wal.appended_lsn()).unwrap();
+    assert_eq!(bench.append().0, 2000, "it would fill the budget");
+    drop(others);
 
     let core = Arc::new(bench.core);
     let _scheduler = Scheduler::start(&core).unwrap();

@@ -4,6 +4,7 @@
 //! as in the seeds' harness, so it holds only while no other thread writes the key.
 
 mod ffi;
+mod lent;
 mod options;
 
 use std::ffi::{CString, c_char};
@@ -13,6 +14,7 @@ use std::ptr;
 
 use anyhow::{Result, bail};
 
+use lent::{Cursor, Pinned};
 use options::{Options, TUNED_BUFFER_BYTES, opens_what_was_used_again};
 
 use super::rival::Configuration;
@@ -290,70 +292,9 @@ impl Drop for RocksDb {
     }
 }
 
-/// A value that RocksDB keeps for us.
-struct Pinned(*mut ffi::PinnedSlice);
-
-impl Pinned {
-    fn bytes(&self) -> &[u8] {
-        let mut bytes = 0;
-        // SAFETY: the slice is there until `drop`, and its bytes do not change until then.
-        unsafe {
-            let start = ffi::rocksdb_pinnableslice_value(self.0, &raw mut bytes);
-            borrowed(start, bytes)
-        }
-    }
-}
-
-impl Drop for Pinned {
-    fn drop(&mut self) {
-        // SAFETY: made by `rocksdb_get_pinned`, and nobody refers to it any more.
-        unsafe { ffi::rocksdb_pinnableslice_destroy(self.0) };
-    }
-}
-
-/// A position in the order of keys.
-struct Cursor(*mut ffi::Iterator);
-
-impl Cursor {
-    /// The entry that it is at; none behind the last one, and after an error.
-    fn entry(&self) -> Option<(&[u8], &[u8])> {
-        let (mut key_bytes, mut value_bytes) = (0, 0);
-        // SAFETY: the iterator is there until `drop`; key and value are asked for only if it is at an
-        // entry, and stay as they are until it moves, which `visit` does after the last use.
-        unsafe {
-            if ffi::rocksdb_iter_valid(self.0) == 0 {
-                return None;
-            }
-            let key = ffi::rocksdb_iter_key(self.0, &raw mut key_bytes);
-            let value = ffi::rocksdb_iter_value(self.0, &raw mut value_bytes);
-            Some((borrowed(key, key_bytes), borrowed(value, value_bytes)))
-        }
-    }
-}
-
-impl Drop for Cursor {
-    fn drop(&mut self) {
-        // SAFETY: made by `rocksdb_create_iterator`, and nobody refers to it any more.
-        unsafe { ffi::rocksdb_iter_destroy(self.0) };
-    }
-}
-
 /// Bytes as C takes them.
 fn parts(bytes: &[u8]) -> (*const c_char, usize) {
     (bytes.as_ptr().cast(), bytes.len())
-}
-
-/// Bytes as C gives them.
-///
-/// # Safety
-///
-/// `start` is the start of `bytes` bytes that do not change during `'a`; for none it may be null.
-unsafe fn borrowed<'a>(start: *const c_char, bytes: usize) -> &'a [u8] {
-    if bytes == 0 {
-        return &[];
-    }
-    // SAFETY: as the caller promises.
-    unsafe { std::slice::from_raw_parts(start.cast(), bytes) }
 }
 
 /// Makes a call that may complain, and turns the complaint into an error.
