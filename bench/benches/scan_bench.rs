@@ -5,6 +5,7 @@
 mod common;
 
 use std::cell::LazyCell;
+use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput};
 use vmemkv_engine::{Engine, KeyRange, ScanOptions};
@@ -102,10 +103,24 @@ fn single_pages(criterion: &mut Criterion) {
         let engine = &database.engine;
         bencher.iter(|| page(engine, Vec::new()));
     });
-    criterion.bench_function("pagination_page_n", |bencher| {
+    // What the late page takes for each microsecond of the first. They take turns: from one bench to the next the
+    // speed of a machine changes by more than the two may differ.
+    criterion.bench_function("pagination_page_n_per_us", |bencher| {
         let engine = &database.engine;
         let start: &Vec<u8> = &cursor;
-        bencher.iter(|| page(engine, start.clone()));
+        let timed = |start| {
+            let began = Instant::now();
+            page(engine, start);
+            began.elapsed()
+        };
+        bencher.iter_custom(|iterations| {
+            let (mut first, mut late) = (Duration::ZERO, Duration::ZERO);
+            for _ in 0..iterations {
+                first += timed(Vec::new());
+                late += timed(start.clone());
+            }
+            Duration::from_micros(iterations).mul_f64(late.div_duration_f64(first))
+        });
     });
 }
 

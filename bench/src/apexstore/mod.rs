@@ -59,7 +59,7 @@ pub(crate) fn run(arguments: &ApexstoreArguments) -> Result<bool> {
     for name in &missing {
         eprintln!("vmemkv-bench: {NOT_MEASURED}: {name}");
     }
-    let pages_are_even = figures.pages().is_none_or(|(_, _, ratio)| is_even(ratio));
+    let pages_are_even = figures.pages().is_none_or(|(_, ratio)| is_even(ratio));
     if !pages_are_even {
         eprintln!("vmemkv-bench: a late page does not cost what the first one does");
     }
@@ -102,11 +102,10 @@ impl Figures {
         rate.unwrap_or_else(|| "-".to_owned())
     }
 
-    /// The times of the first page and of the late one, and how many times the first the latter is.
-    fn pages(&self) -> Option<(f64, f64, f64)> {
+    /// The time of the first page, and how many times as long the late one takes.
+    fn pages(&self) -> Option<(f64, f64)> {
         let [first, late] = PAGES.map(|name| self.0.get(name).copied());
-        let (first, late) = (first?, late?);
-        Some((first, late, late / first))
+        Some((first?, late? / 1e3))
     }
 }
 
@@ -153,13 +152,13 @@ fn table(section: &'static Section, figures: &Figures) -> String {
 fn pages(figures: &Figures) -> String {
     let goal = "A page of 100 entries is to cost the same wherever it lies, within 20 %. Of \
                 100,000 records,";
-    let Some((first, late, ratio)) = figures.pages() else {
+    let Some((first, ratio)) = figures.pages() else {
         return format!("{goal} page 1 and page 900: {NOT_MEASURED}.\n");
     };
     let verdict = if is_even(ratio) { "within" } else { "**not within**" };
-    let (first, late) = (units::time(first), units::time(late));
+    let first = units::time(first);
     let verdict = format!("{ratio:.2} times as long: {verdict} 20 %");
-    format!("{goal} page 1 takes {first} and page 900 {late}, {verdict}.\n")
+    format!("{goal} page 1 takes {first} and page 900, timed in turns with it, {verdict}.\n")
 }
 
 #[cfg(test)]
@@ -190,8 +189,8 @@ mod tests {
     #[test]
     fn pages_may_differ_by_a_fifth() {
         let figures = |late| Figures([(PAGES[0], 1e4), (PAGES[1], late)].into());
-        assert!(pages(&figures(1.1e4)).ends_with("1.10 times as long: within 20 %.\n"));
-        assert!(pages(&figures(1.3e4)).contains("**not within** 20 %"));
+        assert!(pages(&figures(1.1e3)).ends_with("1.10 times as long: within 20 %.\n"));
+        assert!(pages(&figures(1.3e3)).contains("**not within** 20 %"));
         assert!(pages(&Figures(BTreeMap::new())).contains(NOT_MEASURED));
     }
 

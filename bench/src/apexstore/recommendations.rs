@@ -13,8 +13,8 @@ pub(super) struct Recommendation {
     pub(super) benches: &'static [&'static str],
 }
 
-/// A page at the start of a long scan, and one far behind it.
-pub(super) const PAGES: [&str; 2] = ["pagination_first_page", "pagination_page_n"];
+/// A page at the start of a long scan, and what one far behind it takes for each microsecond of that.
+pub(super) const PAGES: [&str; 2] = ["pagination_first_page", "pagination_page_n_per_us"];
 
 /// In the seed's order.
 pub(super) static RECOMMENDATIONS: [Recommendation; 5] = [
