@@ -5,7 +5,7 @@
 //! reported as verified.
 
 use std::hint::black_box;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -15,16 +15,18 @@ use crate::operations::{Bench, Ran};
 use crate::output::CellResult;
 use crate::plan::Plan;
 use crate::random::Stream;
-use crate::runner::{self, Limit, Measured};
+use crate::runner;
 use crate::store::StoreName;
 use crate::system::{self, Device};
-use crate::task::Task;
+use crate::turns::Clock;
 use crate::values::Values;
 use crate::verify::verify;
 use crate::workload::{Cell, Workload, name};
 
-/// The longest warm-up by the workload itself.
-const WARM_UP_SECONDS: f64 = 2.0;
+/// The longest warm-up by the workload itself, of data in memory.
+const WARM_UP_SECONDS: f64 = 1.0;
+/// The same where it has to fill the memory from the device.
+const COLD_WARM_UP_SECONDS: f64 = 10.0;
 
 /// A cell to measure in a process of its own.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -41,19 +43,11 @@ pub(crate) struct CellTask {
 }
 
 impl CellTask {
-    /// Has another process measure: the result, and what is wrong with it.
-    pub(crate) fn run(self, limit: Option<&Limit>) -> Result<(CellResult, Vec<String>)> {
-        let mut process = Measured::start(&Task::Cell(self), limit)?;
-        let result: CellResult = process.answer()?;
-        // Under it, a store that reads far ahead takes minutes to be verified.
-        let limit = process.lift_limit()?;
-        let problems: Vec<String> = process.answer()?;
-        process.finish()?;
-        Ok((CellResult { limit, verified: problems.is_empty(), ..result }, problems))
-    }
-
-    /// What that process does. It answers with the figures, and then with the problems.
-    pub(crate) fn measure(&self) -> Result<()> {
+    /// What the process of a [`Player`](crate::turns::Player) does. It answers when it is ready, with the figures, and
+    /// with the problems, and waits to be let go on in between.
+    pub(crate) fn measure(&self, clock: &Path) -> Result<()> {
+        runner::end_with_the_starter()?;
+        let clock = Clock::open(clock).context("open the clock")?;
         let Self { cell, data, .. } = self;
         let name: StoreName = self.store.parse().map_err(|error| anyhow!("{error}"))?;
         let values = Values::new(cell.scenario, cell.flavour);
@@ -67,13 +61,15 @@ impl CellTask {
             store: store.as_ref(),
             values: &values,
             device: &device,
+            clock: &clock,
             batch: usize::from(self.batch),
         };
         eprintln!("warming up");
         self.warm_up(&bench)?;
+        runner::reply_and_wait(&())?;
         eprintln!("measuring for {} s", cell.seconds);
         let ran = bench.run(&window, Duration::from_secs_f64(cell.seconds))?;
-        runner::reply(&report(cell, name, &device, &ran)?)?;
+        runner::reply_and_wait(&report(cell, name, &device, &ran)?)?;
         eprintln!("verifying");
         let problems = verify(&bench, &window, &ran)?;
         store.close()?;
@@ -91,7 +87,11 @@ impl CellTask {
         if !cell.workload.only_reads() {
             return bench.store.warm_up_writes();
         }
-        let length = Duration::from_secs_f64(cell.seconds.min(WARM_UP_SECONDS));
+        let length = Duration::from_secs_f64(if self.is_in_memory {
+            WARM_UP_SECONDS.min(cell.seconds)
+        } else {
+            COLD_WARM_UP_SECONDS.min(2.0 * cell.seconds)
+        });
         bench.run(&plans(cell, Stream::WarmUp)?, length).map(drop)
     }
 }

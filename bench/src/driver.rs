@@ -6,12 +6,13 @@
 
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 
 use crate::histogram::Latencies;
 use crate::system::{Device, Usage};
+use crate::turns::Clock;
 
 /// What an operation was.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,6 +102,7 @@ impl Outcome {
 /// A thread's side of a window.
 pub(crate) struct Runner<'a> {
     window: Window,
+    clock: &'a Clock,
     start: &'a Barrier,
     stop: &'a AtomicBool,
 }
@@ -121,7 +123,8 @@ impl Runner<'_> {
             timeline: vec![0; self.window.length.as_secs_f64().ceil() as usize + 1],
         };
         self.start.wait();
-        let began = Instant::now();
+        let began = self.clock.now();
+        let elapsed = || self.clock.now().saturating_sub(began);
         let mut now = Duration::ZERO;
         while now < self.window.length && !self.stop.load(Ordering::Relaxed) {
             let mut counted = 0;
@@ -136,11 +139,11 @@ impl Runner<'_> {
                 counted += u64::from(step != Step::Aside);
                 tally.wrong += u64::from(step == Step::Wrong);
             }
-            let before = if self.window.sample_every == 1 { now } else { began.elapsed() };
+            let before = if self.window.sample_every == 1 { now } else { elapsed() };
             if self.window.sample_every == 1 || step != Step::Exhausted {
                 step = operation(tally.started, before)?;
             }
-            now = began.elapsed();
+            now = elapsed();
             if step != Step::Exhausted {
                 tally.started += 1;
                 tally.wrong += u64::from(step == Step::Wrong);
@@ -167,6 +170,7 @@ impl Runner<'_> {
 pub(crate) fn run(
     window: Window,
     device: &Device,
+    clock: &Clock,
     work: impl Fn(usize, Runner<'_>) -> Result<Tally> + Sync,
 ) -> Result<Outcome> {
     let start = Barrier::new(window.threads + 1);
@@ -176,7 +180,7 @@ pub(crate) fn run(
             .map(|thread| {
                 let (work, start, stop) = (&work, &start, &stop);
                 scope.spawn(move || {
-                    let tally = work(thread, Runner { window, start, stop });
+                    let tally = work(thread, Runner { window, clock, start, stop });
                     if tally.is_err() {
                         stop.store(true, Ordering::Relaxed);
                     }
@@ -203,6 +207,13 @@ mod tests {
     use super::*;
     use std::sync::atomic::AtomicU64;
 
+    fn run(
+        window: Window,
+        work: impl Fn(usize, Runner<'_>) -> Result<Tally> + Sync,
+    ) -> Result<Outcome> {
+        super::run(window, &Device::default(), &Clock::new()?, work)
+    }
+
     fn window(threads: usize, sample_every: u64) -> Window {
         Window { threads, length: Duration::from_millis(100), sample_every }
     }
@@ -211,7 +222,7 @@ mod tests {
     fn operations_come_in_order_and_are_counted_once() {
         for sample_every in [1, 8] {
             let seen = AtomicU64::new(0);
-            let outcome = run(window(2, sample_every), &Device::default(), |_, runner| {
+            let outcome = run(window(2, sample_every), |_, runner| {
                 let mut next = 0;
                 runner.run(|number, _| {
                     assert_eq!(number, next);
@@ -234,19 +245,11 @@ mod tests {
     fn a_thread_without_work_ends_the_window() {
         for sample_every in [1, 8] {
             let length = Duration::from_secs(600);
-            let outcome = run(
-                Window { threads: 2, length, sample_every },
-                &Device::default(),
-                |thread, runner| {
-                    runner.run(|number, _| {
-                        Ok(if thread == 0 && number == 100 {
-                            Step::Exhausted
-                        } else {
-                            Step::Counted
-                        })
-                    })
-                },
-            )
+            let outcome = run(Window { threads: 2, length, sample_every }, |thread, runner| {
+                runner.run(|number, _| {
+                    Ok(if thread == 0 && number == 100 { Step::Exhausted } else { Step::Counted })
+                })
+            })
             .expect("run");
             assert_eq!(outcome.tallies[0].counted, 100);
             assert_eq!(outcome.tallies[0].started, 100);
@@ -257,22 +260,16 @@ mod tests {
     #[test]
     fn an_error_ends_the_window_and_names_the_thread() {
         let length = Duration::from_secs(600);
-        let outcome = run(
-            Window { threads: 2, length, sample_every: 1 },
-            &Device::default(),
-            |thread, runner| {
-                runner.run(
-                    |_, _| if thread == 1 { Err(anyhow!("broken")) } else { Ok(Step::Counted) },
-                )
-            },
-        );
+        let outcome = run(Window { threads: 2, length, sample_every: 1 }, |thread, runner| {
+            runner.run(|_, _| if thread == 1 { Err(anyhow!("broken")) } else { Ok(Step::Counted) })
+        });
         let error = outcome.err().map(|error| format!("{error:#}"));
         assert_eq!(error.as_deref(), Some("thread 1: broken"));
     }
 
     #[test]
     fn wrong_answers_are_kept_apart() {
-        let outcome = run(window(1, 8), &Device::default(), |_, runner| {
+        let outcome = run(window(1, 8), |_, runner| {
             runner.run(|number, _| Ok(if number < 3 { Step::Wrong } else { Step::Counted }))
         })
         .expect("run");

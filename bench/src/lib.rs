@@ -45,6 +45,7 @@ mod subject;
 mod syncs;
 mod system;
 mod task;
+mod turns;
 mod values;
 mod verdict;
 mod verify;

@@ -14,6 +14,7 @@ use crate::output::EventResult;
 use crate::plan::Plan;
 use crate::store::Store;
 use crate::system::Device;
+use crate::turns::Clock;
 use crate::values::Values;
 use crate::workload::{Cell, SCAN_ENTRIES, Touch, Workload};
 
@@ -47,6 +48,8 @@ pub(crate) struct Bench<'a> {
     pub(crate) values: &'a Values,
     /// The device that holds it.
     pub(crate) device: &'a Device,
+    /// What it is timed by.
+    pub(crate) clock: &'a Clock,
     /// Keys of one call of a get.
     pub(crate) batch: usize,
 }
@@ -61,7 +64,7 @@ impl Bench<'_> {
             (true, batch) => batch as u64,
         };
         let window = Window { threads: plans.len(), length, sample_every };
-        let outcome = driver::run(window, self.device, |thread, runner| {
+        let outcome = driver::run(window, self.device, self.clock, |thread, runner| {
             let plan = &plans[thread];
             match self.cell.workload {
                 Workload::Insert => self.insert(plan, runner),

@@ -15,6 +15,7 @@ use crate::output::CellResult;
 use crate::runner::{Limit, page_cache};
 use crate::store::StoreName;
 use crate::system;
+use crate::turns::{self, Checked, Player};
 use crate::workload::{After, Cell, name};
 
 /// A store that is measured in a cell.
@@ -27,6 +28,7 @@ pub(crate) struct Subject<'a> {
     /// Its place in the scratch directory.
     name: String,
     has_copy: bool,
+    shares_corpus: bool,
     /// Whether a copy that was written to stays until the next one overwrites it.
     keeps_copy: bool,
     after: Option<After>,
@@ -57,6 +59,7 @@ impl<'a> Subject<'a> {
             scratch,
             name,
             has_copy: false,
+            shares_corpus: false,
             keeps_copy: true,
             after: None,
             batch: 1,
@@ -88,12 +91,24 @@ impl<'a> Subject<'a> {
         self.keeps_copy = keeps;
     }
 
-    /// Measures one window of `seconds`: the result, and what is wrong with it.
-    pub(crate) fn measure(
-        &mut self,
-        seconds: f64,
-        limit: Option<&Limit>,
-    ) -> Result<(CellResult, Vec<String>)> {
+    /// Even a window that only reads gets a copy: another subject has the same corpus, which only one may open.
+    pub(crate) fn share_corpus(&mut self) {
+        self.shares_corpus = true;
+    }
+
+    /// Whether a window has data of its own.
+    pub(crate) fn needs_copy(&self) -> bool {
+        !self.cell.workload.only_reads() || self.after.is_some() || self.shares_corpus
+    }
+
+    /// Measures one window of `seconds`, in one piece.
+    pub(crate) fn measure(&mut self, seconds: f64, limit: Option<&Limit>) -> Result<Checked> {
+        let played = turns::play(vec![self.begin(seconds, limit)]).remove(0);
+        self.end(played)
+    }
+
+    /// Makes all ready for a window of `seconds`.
+    pub(crate) fn begin(&mut self, seconds: f64, limit: Option<&Limit>) -> Result<Player> {
         let data = self.data()?;
         if self.cell.loaded_records() > 0 {
             let left = match limit {
@@ -113,11 +128,15 @@ impl<'a> Subject<'a> {
             is_in_memory: limit.is_none(),
         };
         self.windows += 1;
-        let measured = task.run(limit);
+        Player::start(task, limit)
+    }
+
+    /// Tidies up after that window, and completes what it found.
+    pub(crate) fn end(&self, played: Result<Checked>) -> Result<Checked> {
         if !self.keeps_copy && !self.cell.workload.only_reads() {
             self.scratch.clear(&self.name)?;
         }
-        let (result, problems) = measured?;
+        let (result, problems) = played?;
         let batch = Some(self.batch).filter(|keys| *keys > 1);
         Ok((CellResult { after: self.after.map(name), batch, ..result }, problems))
     }
@@ -127,7 +146,7 @@ impl<'a> Subject<'a> {
         if self.cell.loaded_records() == 0 {
             return self.scratch.clear(&self.name);
         }
-        if self.cell.workload.only_reads() && self.after.is_none() {
+        if !self.needs_copy() {
             return Ok(self.corpus.data(self.dir));
         }
         let copy = self.scratch.path(&self.name);

@@ -48,8 +48,13 @@ impl Device {
     }
 
     /// Reads that the device has completed, of all processes.
-    fn reads(&self) -> Option<u64> {
+    pub(crate) fn reads(&self) -> Option<u64> {
         self.statistic(0)
+    }
+
+    /// Whether it has requests under way.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.statistic(8).is_some_and(|requests| requests > 0)
     }
 
     /// Bytes that the device has written, of all processes.
@@ -130,7 +135,6 @@ pub(crate) fn peak_rss_bytes() -> Result<u64> {
 }
 
 /// The memory that this process may use, page cache included: its control group's, or the machine's.
-#[cfg(rivals)]
 pub(crate) fn memory_bytes() -> Result<u64> {
     let kibibytes = field("/proc/meminfo", "MemTotal:");
     let machine = 1024 * kibibytes.context("/proc/meminfo has no MemTotal")?;

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a task carries all that it needs; nothing is read from the environment.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +16,7 @@ use crate::{
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Task {
     /// `engine` and `compare`: one window of a cell.
-    Cell(cell_task::CellTask),
+    Cell { task: cell_task::CellTask, clock: PathBuf },
     /// `recovery`, before a clean stop.
     RecoveryLoad(recovery::Load),
     /// `recovery`, after it.
@@ -49,7 +51,7 @@ impl Task {
     /// Does it; the answers go to standard output.
     pub(crate) fn run(&self) -> Result<()> {
         match self {
-            Self::Cell(task) => task.measure(),
+            Self::Cell { task, clock } => task.measure(clock),
             Self::RecoveryLoad(task) => recovery::load(task),
             Self::RecoveryOpen(task) => recovery::open(task),
             Self::RecoveryWrite(task) => recovery::write(task),

@@ -36,7 +36,8 @@ fn problems(workload: Workload, flavour: Flavour, fault: Fault) -> Vec<String> {
     let device = Device::default();
     // As it may be for a get.
     let batch = if flavour == Flavour::Field { 7 } else { 1 };
-    let bench = Bench { cell, store: &store, values: &values, device: &device, batch };
+    let clock = &crate::turns::Clock::new().expect("clock");
+    let bench = Bench { cell, store: &store, values: &values, device: &device, clock, batch };
     let mut ran = bench.run(&plans, Duration::from_secs_f64(cell.seconds)).expect("run");
     // Those of the process are of all tests that are running.
     ran.outcome.usage.syncs = store.syncs();

@@ -1,9 +1,10 @@
 //! The rounds of a comparison.
 //!
-//! Invariants: each round measures every store once, in the order of the command line, so what changes
+//! Invariants: each round measures every store once, in turns with the others of its heat, so what changes
 //! on the machine meanwhile meets all of them; what is kept of the data between two windows fits into
 //! its space.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
@@ -12,14 +13,21 @@ use anyhow::Result;
 use crate::corpus::Scratch;
 use crate::runner::{self, Limit};
 use crate::subject::Subject;
-use crate::workload::{After, Cell, Touch, name};
+use crate::workload::{After, Cell, Touch, Workload, name};
+use crate::{system, turns};
 
 use super::contestant::Contestant;
+use super::heats::{Entry, Room, heats};
 use super::limit::{self, Physical};
 use super::pace::Pace;
 
 /// Data of all stores together, corpora and copies. More is not kept from one window to the next.
 const KEPT_BYTES: u64 = 40 << 30;
+/// Memory of a measured process beside its corpus: plans, and what it writes.
+const PROCESS_BYTES: u64 = 512 << 20;
+
+/// By the numbers of their contestants.
+type Subjects<'a> = BTreeMap<usize, Subject<'a>>;
 
 /// One cell, to be measured on several stores.
 pub(crate) struct Comparison<'a> {
@@ -78,38 +86,71 @@ impl Comparison<'_> {
         let Self { cell, dir, rounds, .. } = *self;
         let scratch = Scratch::new(dir)?;
         let mut is_sound = true;
-        let mut subjects = Vec::new();
+        let mut subjects = Subjects::new();
         for (number, one) in contestants.iter_mut().enumerate() {
             let subject = Subject::new(cell, one.store, dir, &scratch, number);
-            is_sound &= one.note(subject, |subject| subjects.push((number, subject)));
+            is_sound &= one.note(subject, |subject| subjects.extend([(number, subject)]));
             runner::check_interrupt()?;
         }
-        let mut corpora = 0;
-        for (_, subject) in &subjects {
-            corpora += subject.corpus_bytes()?;
-        }
-        for (_, subject) in &mut subjects {
+        let corpora = subjects.values().map(Subject::corpus_bytes).sum::<Result<u64>>()?;
+        for (&number, subject) in &mut subjects {
             subject.after(self.after);
             subject.keep_copy(2 * corpora <= KEPT_BYTES);
+            if contestants.iter().filter(|one| one.store == contestants[number].store).count() > 1 {
+                subject.share_corpus();
+            }
         }
+        let room = self.room(corpora)?;
         let mut pace = Pace::new(&cell, rounds, subjects.len() as u32);
         let mut shortest_s = cell.seconds;
         for round in 1..=rounds {
             let window_s = self.seconds.unwrap_or_else(|| pace.window_s());
             shortest_s = shortest_s.min(window_s);
-            for (number, subject) in &mut subjects {
-                let contestant = &mut contestants[*number];
-                if contestant.failure.is_some() {
-                    continue;
-                }
-                eprintln!("round {round} of {rounds}: {}", contestant.full_name());
+            subjects.retain(|&number, _| contestants[number].failure.is_none());
+            for heat in heats(self.entries(&subjects, &contestants)?, room) {
                 let began = Instant::now();
-                is_sound &= contestant.add(subject.measure(window_s, self.limit.as_ref()));
+                let mut heat: Vec<_> =
+                    subjects.iter_mut().filter(|(number, _)| heat.contains(number)).collect();
+                let players = heat.iter_mut().map(|(number, subject)| {
+                    runner::check_interrupt()?;
+                    eprintln!("round {round} of {rounds}: {}", contestants[**number].full_name());
+                    subject.begin(window_s, self.limit.as_ref())
+                });
+                let played = turns::play(players.collect());
                 runner::check_interrupt()?;
-                pace.add(began.elapsed(), window_s);
+                let took_each = began.elapsed() / heat.len() as u32;
+                for ((&number, subject), played) in heat.into_iter().zip(played) {
+                    is_sound &= contestants[number].add(subject.end(played));
+                    pace.add(took_each, window_s);
+                }
             }
         }
         let physical = limit::measure(&cell, &scratch)?;
         Ok(Compared { cell: Cell { seconds: shortest_s, ..cell }, contestants, physical, is_sound })
+    }
+
+    /// What the stores of a heat may take, beside corpora of so many bytes.
+    fn room(&self, corpora_bytes: u64) -> Result<Room> {
+        // Its timeline shows jobs that go by the machine's clock: each store has its window in one piece.
+        if self.cell.workload == Workload::YcsbE {
+            return Ok(Room::default());
+        }
+        let memory_bytes = system::memory_bytes()? / 5 * 4;
+        Ok(Room { memory_bytes, disk_bytes: KEPT_BYTES.saturating_sub(corpora_bytes) })
+    }
+
+    fn entries(&self, subjects: &Subjects<'_>, contestants: &[Contestant]) -> Result<Vec<Entry>> {
+        let entries = subjects.iter().map(|(&number, subject)| {
+            let corpus_bytes = subject.corpus_bytes()?;
+            let memory_bytes = match &self.limit {
+                Some(limit) => limit.memory_bytes,
+                // In the page cache, and perhaps in a cache of the store's own.
+                None => 2 * corpus_bytes + PROCESS_BYTES,
+            };
+            let disk_bytes = if subject.needs_copy() { corpus_bytes } else { 0 };
+            let ops_per_s = contestants[number].speed().unwrap_or(0.0);
+            Ok(Entry { number, ops_per_s, needs: Room { memory_bytes, disk_bytes } })
+        });
+        entries.collect()
     }
 }

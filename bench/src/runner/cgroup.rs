@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -50,6 +51,9 @@ pub(crate) struct MemoryUse {
     pub(crate) kills: u64,
 }
 
+/// Groups that this process has made: each has a name of its own. Orders nothing.
+static MADE: AtomicU64 = AtomicU64::new(0);
+
 impl Cgroup {
     /// Makes a group whose processes get at most `limit_bytes` of memory, page cache included, and
     /// whatever swap there is, or none of it.
@@ -69,7 +73,8 @@ impl Cgroup {
             Version::V2 => delegating(&place)?,
         };
         remove_stale(&parent);
-        let path = parent.join(format!("{NAME}{}", std::process::id()));
+        let number = MADE.fetch_add(1, Ordering::Relaxed);
+        let path = parent.join(format!("{NAME}{}-{number}", std::process::id()));
         fs::create_dir(&path).with_context(|| format!("make {}", path.display()))?;
         let group = Self { version: place.version, path, limit_bytes };
         let limit = group.file("memory.limit_in_bytes", "memory.max");
@@ -159,7 +164,6 @@ impl Drop for Cgroup {
 }
 
 /// The memory limit of the group that this process is in; none if it has none that can be read.
-#[cfg(rivals)]
 pub(crate) fn own_limit_bytes() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
@@ -188,7 +192,7 @@ fn remove_stale(parent: &Path) {
     let Ok(entries) = fs::read_dir(parent) else { return };
     for entry in entries.flatten() {
         let name = entry.file_name();
-        let pid = name.to_str().and_then(|name| name.strip_prefix(NAME));
+        let pid = name.to_str().and_then(|name| name.strip_prefix(NAME)?.split('-').next());
         let is_stale = pid.is_some_and(|pid| {
             pid.bytes().all(|byte| byte.is_ascii_digit()) && !Path::new("/proc").join(pid).exists()
         });

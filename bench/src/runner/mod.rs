@@ -12,17 +12,20 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Barrier};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, set_parent_process_death_signal, waitid,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use cgroup::Cgroup;
-#[cfg(rivals)]
 pub(crate) use cgroup::own_limit_bytes;
 use swap::Swap;
 
@@ -84,8 +87,8 @@ impl LimitReport {
 /// A running measured process.
 pub(crate) struct Measured {
     child: Child,
-    /// Held open: its end ends the process.
-    _input: Option<ChildStdin>,
+    /// A byte lets the process go on, the end ends it.
+    input: ChildStdin,
     output: BufReader<ChildStdout>,
     limits: Option<Limits>,
 }
@@ -95,7 +98,7 @@ struct Limits {
     watch: Watch,
     cgroup: Arc<Cgroup>,
     swap_bytes: u64,
-    _swap: Option<Swap>,
+    _swap: Option<Arc<Swap>>,
 }
 
 impl Measured {
@@ -116,9 +119,9 @@ impl Measured {
             .stdout(Stdio::piped())
             .spawn()
             .context("start the measured process")?;
-        let _input = child.stdin.take();
+        let input = child.stdin.take().context("the measured process has no input")?;
         let output = child.stdout.take().context("the measured process has no output")?;
-        Ok(Self { child, _input, output: BufReader::new(output), limits })
+        Ok(Self { child, input, output: BufReader::new(output), limits })
     }
 
     /// The next answer; an error if the process ended instead.
@@ -139,6 +142,31 @@ impl Measured {
             bail!("the measured process failed ({status})");
         }
         serde_json::from_str(&line).with_context(|| format!("the measured process said {line:?}"))
+    }
+
+    /// Whether [`answer`](Self::answer) has something to say before `time` is over. A signal ends the wait early.
+    pub(crate) fn answers_within(&self, time: Duration) -> bool {
+        let output = &mut [PollFd::new(self.output.get_ref(), PollFlags::IN)];
+        !self.output.buffer().is_empty() || poll(output, time.try_into().ok().as_ref()) == Ok(1)
+    }
+
+    /// Ends its wait in [`reply_and_wait`].
+    pub(crate) fn let_go_on(&mut self) -> Result<()> {
+        self.input.write_all(b"\n").context("the measured process has ended")
+    }
+
+    /// Stops it, and waits until all its threads stand still or it has ended.
+    pub(crate) fn stop(&self) -> Result<()> {
+        let process = Pid::from_child(&self.child);
+        kill_process(process, Signal::STOP).context("stop the measured process")?;
+        let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(process), until).map(drop).context("wait for the measured process")
+    }
+
+    /// Takes back [`stop`](Self::stop).
+    pub(crate) fn resume(&self) -> Result<()> {
+        kill_process(Pid::from_child(&self.child), Signal::CONT)
+            .context("resume the measured process")
     }
 
     /// Lets it go on without its limit. What that did until now, if there was one.
@@ -197,7 +225,7 @@ impl Limits {
         let cgroup = Arc::new(Cgroup::make(limit.memory_bytes, without_swap)?);
         let swap = match limit.swap_bytes {
             0 => None,
-            bytes => Swap::make(&limit.dir, bytes)?,
+            bytes => Swap::shared(&limit.dir, bytes)?,
         };
         let swap_bytes = swap.as_ref().map_or(0, |_| limit.swap_bytes);
         let watch = Watch::start(Arc::clone(&cgroup));
@@ -292,9 +320,10 @@ pub(crate) fn enter(cgroup: Option<&Path>) -> Result<()> {
     unsafe { libc::signal(libc::SIGINT, libc::SIG_DFL) };
     cgroup.map_or(Ok(()), Cgroup::enter)?;
     std::thread::spawn(|| {
-        let mut rest = Vec::new();
-        // The pipe is never written to: it ends, or cannot be read, when nobody waits for us.
-        let _ = std::io::stdin().read_to_end(&mut rest);
+        // The pipe ends, or cannot be read, when nobody waits for us.
+        while std::io::stdin().read_exact(&mut [0]).is_ok() {
+            GO_ON.wait();
+        }
         std::process::exit(ORPHANED);
     });
     Ok(())
@@ -306,6 +335,21 @@ pub(crate) fn reply<T: Serialize>(answer: &T) -> Result<()> {
     line.push('\n');
     let mut output = std::io::stdout().lock();
     output.write_all(line.as_bytes()).and_then(|()| output.flush()).context("answer")
+}
+
+/// Where the thread that reads the standard input meets the one in [`reply_and_wait`].
+static GO_ON: Barrier = Barrier::new(2);
+
+/// Sends an answer, and waits for [`Measured::let_go_on`].
+pub(crate) fn reply_and_wait<T: Serialize>(answer: &T) -> Result<()> {
+    reply(answer)?;
+    GO_ON.wait();
+    Ok(())
+}
+
+/// Has the kernel kill this process when the thread that started it ends: while it is stopped it reads no input.
+pub(crate) fn end_with_the_starter() -> Result<()> {
+    set_parent_process_death_signal(Some(Signal::KILL)).context("ask to end with the run")
 }
 
 /// Waits to be killed.

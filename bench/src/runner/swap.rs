@@ -9,6 +9,7 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use anyhow::{Context, Result, ensure};
 
@@ -22,8 +23,18 @@ pub(crate) struct Swap {
 }
 
 impl Swap {
+    /// The one that this process has, or [a new one](Self::make): swap is the whole machine's.
+    pub(crate) fn shared(dir: &Path, bytes: u64) -> Result<Option<Arc<Self>>> {
+        static IN_USE: Mutex<Weak<Swap>> = Mutex::new(Weak::new());
+        let mut in_use = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(swap) = in_use.upgrade() {
+            return Ok(Some(swap));
+        }
+        Ok(Self::make(dir, bytes)?.map(Arc::new).inspect(|swap| *in_use = Arc::downgrade(swap)))
+    }
+
     /// Makes and switches on a file of `bytes` in `dir`; none where the machine has swap.
-    pub(crate) fn make(dir: &Path, bytes: u64) -> Result<Option<Self>> {
+    fn make(dir: &Path, bytes: u64) -> Result<Option<Self>> {
         remove_left(dir)?;
         let swaps = fs::read_to_string("/proc/swaps").context("read /proc/swaps")?;
         if has_swap(&swaps) {
