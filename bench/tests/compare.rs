@@ -1,7 +1,9 @@
 //! `compare` on real stores: one store under two names is as fast as itself, and a rival that is not
 //! built in is left out and not beaten.
 
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -35,6 +37,27 @@ fn one_store_under_two_names_is_as_fast_as_itself() {
         assert_eq!(store["rounds"].as_array().map(Vec::len), Some(10));
     }
     assert_eq!(said.matches("loading: done").count(), 1, "the corpus is loaded once: {said}");
+}
+
+#[test]
+fn stores_take_turns_and_each_has_its_whole_window() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");
+    let mut run = Command::new(env!("CARGO_BIN_EXE_vmemkv-bench"))
+        .args("matrix --quick --scenario 8b-mem --workload get-miss --records 3000".split(' '))
+        .args("--threads 1 --seconds 2 --stores a=vmemkv,b=vmemkv".split(' '))
+        .current_dir(dir.path())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("start vmemkv-bench");
+    let lines = BufReader::new(run.stderr.take().expect("a pipe")).lines();
+    let said: Vec<_> = lines.map(|line| (line.expect("text"), Instant::now())).collect();
+    assert!(run.wait().expect("wait").success(), "{said:?}");
+    let when = |what| said.iter().filter(move |(line, _)| line.contains(what)).map(|(_, at)| *at);
+    let second_began = when("measuring for").nth(1).expect("two windows");
+    let first_ended = when("verifying").next().expect("a verification");
+    // Nearly both windows. One after the other, or both at once, it would be one.
+    assert!(first_ended - second_began > Duration::from_millis(2600), "{said:?}");
 }
 
 #[test]

@@ -24,7 +24,8 @@ pub(crate) use ratio::Ratio;
 
 /// Several stores in one cell, in turn, in one run: medians, and our ratio to the fastest rival.
 ///
-/// Every round measures each store once, in turns of 0.2 s with the others. The ratio is that of the medians; its 95 % interval comes from
+/// Every round measures each store once, in turns of 0.2 s with those that fit the machine beside it.
+/// The ratio is that of the medians; its 95 % interval comes from
 /// the ratios of the rounds. A corpus is loaded once for each store and kept for later runs. Three rounds
 /// take at most 4 minutes in memory, and 20 larger than memory or of ycsb-e: windows get shorter if they
 /// must, unless `--seconds` says how long they are.

@@ -1,7 +1,8 @@
 //! Windows of several stores in short turns, so that a machine whose speed drifts is the same for all of them.
 //!
 //! Invariants: one process runs at a time, the others are stopped with all their threads; a turn lasts until its process
-//! has stopped and the device has done what it was asked for, so nobody works in another's time.
+//! has stopped and the device has done what it was asked for. Only what the kernel writes back later, by itself, may fall
+//! into another's time.
 
 mod clock;
 
@@ -44,9 +45,7 @@ impl Player {
         let uses_device = !(task.is_in_memory && task.cell.workload.only_reads());
         let mut process = Measured::start(&Task::Cell { task, clock: clock.path() }, limit)?;
         process.answer::<()>()?;
-        process.stop()?;
-        process.let_go_on()?;
-        Ok(Self {
+        let mut player = Self {
             process,
             clock,
             device: Device::of(&data)?,
@@ -54,7 +53,10 @@ impl Player {
             stopped_at: Instant::now(),
             device_reads: None,
             result: None,
-        })
+        };
+        player.stop()?;
+        player.process.let_go_on()?;
+        Ok(player)
     }
 
     /// Lets it run for so long, or to the end of its window.
@@ -66,6 +68,14 @@ impl Player {
         if length.is_none_or(|length| self.process.answers_within(length)) {
             self.result = Some(self.process.answer()?);
         }
+        self.stop()?;
+        if let Some((now, before)) = self.device.reads().zip(reads_before) {
+            *self.device_reads.get_or_insert(0) += now.saturating_sub(before);
+        }
+        Ok(())
+    }
+
+    fn stop(&mut self) -> Result<()> {
         self.process.stop()?;
         // Bounded: other programs may keep the device busy.
         let given_up = Instant::now() + TURN;
@@ -73,9 +83,6 @@ impl Player {
             std::thread::sleep(LOOK_AT_THE_DEVICE_EVERY);
         }
         self.stopped_at = Instant::now();
-        if let Some((now, before)) = self.device.reads().zip(reads_before) {
-            *self.device_reads.get_or_insert(0) += now.saturating_sub(before);
-        }
         Ok(())
     }
 
@@ -94,8 +101,12 @@ impl Player {
 /// Measures and verifies the windows of all; one that is alone has a single turn. Who fails drops out.
 pub(crate) fn play(mut players: Vec<Result<Player>>) -> Vec<Result<Checked>> {
     let turn = (players.iter().flatten().count() > 1).then_some(TURN);
+    let mut order: Vec<usize> = (0..players.len()).collect();
     while players.iter().flatten().any(|player| player.result.is_none()) {
-        for place in &mut players {
+        // So that it is not always the same who comes after ours.
+        order[1..].reverse();
+        for &number in &order {
+            let place = &mut players[number];
             if let Ok(player @ Player { result: None, .. }) = place
                 && let Err(error) = player.take_turn(turn)
             {
