@@ -38,7 +38,7 @@ impl Heads {
         key: &[u8],
         compare: impl Fn(usize) -> Order,
     ) -> Option<usize> {
-        let Some(rest) = key.strip_prefix(&*self.prefix) else {
+        let Some(rest) = behind(&self.prefix, key) else {
             // The prefix decides, the same way for all.
             return if key < &*self.prefix { None } else { self.heads.len().checked_sub(1) };
         };
@@ -84,6 +84,31 @@ pub(crate) fn head_of(key: &[u8]) -> u64 {
     little_endian.swap_bytes()
 }
 
+/// `a == b`, without a call for what is short: a look-up compares half a dozen parts of keys.
+#[inline]
+pub(super) fn is_same(a: &[u8], b: &[u8]) -> bool {
+    // Both ends, which may overlap.
+    fn by_ends<const N: usize>(a: &[u8], b: &[u8]) -> bool {
+        a.first_chunk::<N>() == b.first_chunk() && a.last_chunk::<N>() == b.last_chunk()
+    }
+    a.len() == b.len()
+        && match a.len() {
+            0 => true,
+            len @ 1..4 => by_ends::<1>(a, b) && a[len / 2] == b[len / 2],
+            4..8 => by_ends::<4>(a, b),
+            8..=16 => by_ends::<8>(a, b),
+            17..=32 => by_ends::<16>(a, b),
+            _ => a == b,
+        }
+}
+
+/// What `key` has behind `prefix`, if it begins so.
+#[inline]
+pub(super) fn behind<'a>(prefix: &[u8], key: &'a [u8]) -> Option<&'a [u8]> {
+    let (start, rest) = key.split_at_checked(prefix.len())?;
+    is_same(start, prefix).then_some(rest)
+}
+
 /// How many bytes two keys have in common at the start.
 pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(x, y)| x == y).count()
@@ -93,6 +118,19 @@ pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
 mod tests {
     use super::*;
     use crate::index::test_keys::{bounds, nasty_keys};
+
+    #[test]
+    fn a_difference_is_found_at_every_place_of_every_length() {
+        for len in 0..40 {
+            let key = vec![7; len];
+            assert!(is_same(&key, &key.clone()) && !is_same(&key, &vec![7; len + 1]));
+            for place in 0..len {
+                let mut other = key.clone();
+                other[place] = 8;
+                assert!(!is_same(&key, &other), "{place} of {len}");
+            }
+        }
+    }
 
     #[test]
     fn heads_never_contradict_the_order() {

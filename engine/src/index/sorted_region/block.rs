@@ -165,7 +165,7 @@ impl Block {
         usize::from(self.head().count)
     }
 
-    /// Has the processor fetch all of it, for a walk over its entries.
+    /// Has the processor fetch all of it.
     #[inline]
     pub(super) fn prefetch(&self) {
         prefetch(self.0.as_ptr(), PREFETCHED);
@@ -226,7 +226,6 @@ impl Block {
     /// Where the key with this hash is. Seldom touches another key than the one looked for.
     #[inline]
     pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.prefetch_head();
         let keys = self.keys();
         let mut candidates = self.marked(mark_of(hash));
         while candidates != 0 {
@@ -235,7 +234,7 @@ impl Block {
                 break;
             }
             self.prefetch_at(&keys, index);
-            if key.ends_with(keys.suffix(index)) && keys.compare(index, key).is_eq() {
+            if keys.is(index, key) {
                 return Some(index);
             }
             candidates &= candidates - 1;

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use crate::index::heads::head_of;
+use crate::index::heads::{behind, head_of, is_same};
 use crate::sync::prefetch;
 
 /// The keys of a block.
@@ -76,10 +76,16 @@ impl<'a> Keys<'a> {
         self.prefix.len() + self.suffix(index).len()
     }
 
+    /// Whether the key at `index` is `key`.
+    #[inline]
+    pub(super) fn is(&self, index: usize, key: &[u8]) -> bool {
+        behind(self.prefix, key).is_some_and(|rest| is_same(rest, self.suffix(index)))
+    }
+
     /// How the key at `index` compares to `key`.
     #[inline]
     pub(super) fn compare(&self, index: usize, key: &[u8]) -> Ordering {
-        match key.strip_prefix(self.prefix) {
+        match behind(self.prefix, key) {
             Some(rest) => self.suffix(index).cmp(rest),
             // `key` does not begin with the prefix, so the prefix alone decides.
             None => self.prefix.cmp(key),
@@ -89,7 +95,7 @@ impl<'a> Keys<'a> {
     /// Where `key` is (`Ok`), or where it would be (`Err`).
     #[inline]
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let Some(rest) = key.strip_prefix(self.prefix) else {
+        let Some(rest) = behind(self.prefix, key) else {
             return Err(if key < self.prefix { 0 } else { self.ends.len() });
         };
         let head = head_of(rest);

@@ -91,6 +91,8 @@ impl SortedRegion {
     #[inline]
     pub(crate) fn find_hashed(&self, hash: u64, key: &[u8]) -> Option<CellRef<'_>> {
         let block = self.block_with(hash, key)?;
+        // All of it, though little is needed: else key and entry are waited for after the head.
+        block.prefetch();
         let index = block.find(hash, key)?;
         Some(block.cell(index, &self.tombstones))
     }
