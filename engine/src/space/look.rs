@@ -141,10 +141,13 @@ impl Core {
         space.is_short.store(headroom < short_below, Ordering::Relaxed);
         let is_full = !is_debt && headroom < 2 * limits.reclaim_below;
         self.wal.gather(if is_full { GATHER_US } else { 0 });
-        let once = options.write_once_bytes;
-        let is_never = once == usize::MAX;
-        let when_full = is_full && !is_never;
-        log.set_once_from(if when_full { once.min(ONCE_BYTES_WHEN_FULL) } else { once });
+        log.set_once_from(match options.write_once_bytes {
+            never @ usize::MAX => never,
+            once if is_full => once.min(ONCE_BYTES_WHEN_FULL),
+            // A copy needs replaced values too, and only the log is kept for it.
+            _ if space.log_holds.any() => usize::MAX,
+            once => once,
+        });
         space.pause_is_debt.store(is_debt, Ordering::Relaxed);
         space.pause_us.store(pause, Ordering::Relaxed);
         let step = (headroom / 8).max(sizes.wal_segment.min(1 << 20));

@@ -1,5 +1,6 @@
 //! The log is recycled, kept, lost and damaged under readers.
 
+use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -241,4 +242,21 @@ fn kept_log_gives_way_on_a_full_disk() {
     let stats = engine.stats().wal;
     let counted = stats.segments + stats.kept_segments + stats.recycled_segments;
     assert_eq!(names.len() as u64, counted, "{stats:?}");
+}
+
+#[test]
+fn a_held_log_has_large_values_whose_segments_were_used_again() {
+    for holds in [false, true] {
+        let dir = fast_dir();
+        let options = Options { wal_keep_bytes: 1 << 30, ..Options::for_tests() };
+        let engine = Engine::open(dir.path(), options).unwrap();
+        let _hold = holds.then(|| engine.hold_log());
+        put_durable(&engine, b"key", &[1; 100_000]);
+        put_durable(&engine, b"key", b"replaced");
+        // As another use of the segment would.
+        let segment = std::fs::File::options().write(true).open(dir.path().join("t2/0.t2"));
+        segment.unwrap().write_all_at(&[2; 1000], 50_000).unwrap();
+        let first = engine.changes_since(&KeyRange::all(), Revision(0), 1);
+        assert_eq!(first.is_ok_and(|first| value(&first.records[0]) == [1; 100_000]), holds);
+    }
 }
