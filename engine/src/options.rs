@@ -188,7 +188,7 @@ impl Default for Options {
             memory_budget_bytes: None,
             checkpoint_wal_bytes: 512 << 20,
             wal_keep_bytes: 256 << 20,
-            write_once_bytes: 64 << 10,
+            write_once_bytes: 16 << 10,
             dead_space_percent: 48,
             background: true,
             job_threads: 1,

@@ -217,6 +217,10 @@ impl File for CapacityFile {
         self.inner.fetch(offset, len);
     }
 
+    fn read_direct(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.inner.read_direct(offset, buffer)
+    }
+
     fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.inner.read_once(offset, buffer)
     }

@@ -7,6 +7,7 @@
 //! [`File::sync_range`] and by nothing else.
 
 mod capacity_disk;
+mod direct;
 mod durable;
 mod lock_file;
 mod open_files;
@@ -66,6 +67,10 @@ pub trait File: Send + Sync {
     /// Like [`read_at`](Self::read_at), for bytes that nobody will ask for again soon: what it brings into
     /// memory does not stay there in the place of something that is used.
     fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.read_at(offset, buffer)
+    }
+    /// Like [`read_at`](Self::read_at), for bytes that are not in memory and are not to come there: from the device.
+    fn read_direct(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.read_at(offset, buffer)
     }
     /// Another opening of the file, for who reads one part after the other: there the system reads in advance what

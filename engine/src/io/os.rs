@@ -7,8 +7,9 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use super::direct::Direct;
 use super::{Disk, File};
 
 /// Keys and values are for who runs the process, and perhaps its group.
@@ -28,7 +29,7 @@ impl OsDisk {
 
     fn open_with(&self, path: &Path, options: &fs::OpenOptions) -> io::Result<Arc<dyn File>> {
         let path = self.root.join(path);
-        Ok(Arc::new(OsFile { file: options.open(&path)?, path }))
+        Ok(Arc::new(OsFile { file: options.open(&path)?, path, direct: OnceLock::new() }))
     }
 }
 
@@ -146,6 +147,8 @@ fn sync_file_range(file: &fs::File, offset: u64, len: u64, flags: libc::c_uint) 
 struct OsFile {
     file: fs::File,
     path: PathBuf,
+    /// Opened when it is first needed.
+    direct: OnceLock<Option<Direct>>,
 }
 
 impl File for OsFile {
@@ -180,12 +183,18 @@ impl File for OsFile {
         Ok(())
     }
 
+    fn read_direct(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let direct = self.direct.get_or_init(|| Direct::open(&self.file)).as_ref();
+        let read = direct.and_then(|direct| direct.read(offset, buffer));
+        read.map_or_else(|| self.read_at(offset, buffer), Ok)
+    }
+
     fn onward(&self) -> Option<Box<dyn File>> {
         // Advice holds for an opening, and so does what the system knows of where a reader has been.
         let file = fs::File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd())).ok()?;
         // Twice as far ahead. A refusal costs speed only.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::Sequential);
-        Some(Box::new(Self { file, path: self.path.clone() }))
+        Some(Box::new(Self { file, path: self.path.clone(), direct: OnceLock::new() }))
     }
 
     fn fetch(&self, offset: u64, len: u64) {
@@ -259,6 +268,22 @@ mod tests {
         assert_eq!(read, bytes[1000..]);
         let error = file.read_once(1001, &mut read).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
+    }
+
+    #[test]
+    fn ff41_reading_directly_is_reading_wherever_the_file_is_and_however_it_is_aligned() {
+        for dir in [tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap()] {
+            let file = OsDisk::new(dir.path()).create(Path::new("a")).unwrap();
+            let bytes: Vec<u8> = (0..100_000u32).map(|number| (number % 251) as u8).collect();
+            file.write_at(0, &bytes).unwrap();
+            for part in [0..0, 0..4096, 4095..4097, 5000..70_600, 99_000..100_000] {
+                let mut read = vec![0; part.len()];
+                file.read_direct(part.start as u64, &mut read).unwrap();
+                assert_eq!(read, bytes[part]);
+            }
+            let error = file.read_direct(99_999, &mut [0; 2]).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
+        }
     }
 
     #[test]

@@ -156,7 +156,6 @@ fn a_cold_record_is_read_from_the_disk_and_verified() {
     }
     let mut out = Vec::new();
     for (location, size) in &stored {
-        evict();
         log.read(*location, b"key", Access::Point, &mut out, &guard).unwrap();
         assert_eq!(out, vec![4; *size]);
         assert!(log.is_at_hand(*location, &guard));
@@ -170,6 +169,38 @@ fn a_cold_record_is_read_from_the_disk_and_verified() {
     let error = log.read(stored[2].0, b"key", Access::Point, &mut out, &guard).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Corrupt);
     assert!(error.message().contains("checksum"), "{error}");
+}
+
+#[test]
+fn after_an_eviction_only_what_is_read_often_comes_to_memory_and_damage_is_found() {
+    // Beside the test's program: temporary directories may be in memory, where nothing is evicted.
+    let dir = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+    let log = open(&(Arc::new(OsDisk::new(dir.path())) as Arc<dyn Disk>), &[]);
+    let value = vec![4; 65_536];
+    let store = |_| log.store_once(b"key", Value::lasting(&value)).unwrap().count();
+    let records: Vec<_> = (0..32).map(store).map(|at| Location(at.location)).collect();
+    let file = &log.segment(0).unwrap().file;
+    let evict = || {
+        file.sync().unwrap();
+        rustix::fs::fadvise(file.as_fd(), 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    };
+    let read = |at| {
+        let mut out = Vec::new();
+        let read = log.read(at, b"key", Access::Point, &mut out, &crossbeam_epoch::pin());
+        read.map(|_| assert!(out == value))
+    };
+    let stays = |at: &&Location| read(**at).map(|()| !log.is_cold_base(**at)).unwrap();
+    crate::io::allow_open_files();
+    evict();
+    assert_eq!(records.iter().filter(stays).count(), 32);
+    evict();
+    assert!(records.iter().filter(stays).count() <= 4);
+    assert!([records[9]; 64].iter().any(|at| stays(&at)));
+    file.write_at(records[20].offset() + 30_000, &[5]).unwrap();
+    evict();
+    for _ in 0..64 {
+        assert_eq!(read(records[20]).unwrap_err().kind(), ErrorKind::Corrupt);
+    }
 }
 
 /// After a restart of the machine nothing is in memory, and a log that is replayed fills what is left of

@@ -24,7 +24,9 @@
 //! Lock order: the tail's lock, then the list of freed segments. Neither is held during a wait,
 //! except that a roll to a new segment makes it under the tail's lock.
 
+mod admission;
 mod base;
+mod blank;
 mod bus_error;
 mod copy;
 mod expiries;
@@ -77,6 +79,7 @@ pub(crate) use self::segment::path_of as segment_path;
 pub(crate) use self::tail::Allocation;
 pub(crate) use self::tail_writer::TailWriter;
 
+use self::admission::Admission;
 use self::lately::Lately;
 use self::mapping::Mapping;
 use self::segment::Segment;
@@ -112,8 +115,10 @@ pub(crate) struct ValueLog {
     allocated: AtomicU64,
     /// What of it was in the last base that was synced.
     settled: AtomicU64,
-    /// Reads of a single key that went to the disk. Relaxed: for show.
+    /// Reads of a single key that went to the disk. Relaxed: it orders nothing.
     cold_reads: AtomicU64,
+    /// Which of them stay in memory.
+    admission: Admission,
     /// Large records that need no look at their checksum.
     lately: Lately,
     /// What has expired counts as dead.

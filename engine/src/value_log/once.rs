@@ -74,9 +74,14 @@ impl Unsynced {
         self.list.lock().folder = true;
     }
 
+    /// Whether anything waits for a sync.
+    pub(super) fn has_any(&self) -> bool {
+        self.any.load(Ordering::Relaxed)
+    }
+
     /// Makes everything durable that was put on the list before. An error is for good.
     pub(crate) fn sync(&self) -> Result<()> {
-        if !self.any.load(Ordering::Relaxed) {
+        if !self.has_any() {
             return Ok(());
         }
         let List { ranges, folder } = {

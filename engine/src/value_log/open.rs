@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 use crate::sync::primitives::Mutex;
 
 use super::ValueLog;
+use super::admission::Admission;
 use super::base::SegmentBase;
 use super::lately::Lately;
 use super::location::{MAX_ALLOCATED, MAX_OFFSET};
@@ -94,6 +95,7 @@ impl ValueLog {
             allocated: 0.into(),
             settled: 0.into(),
             cold_reads: 0.into(),
+            admission: Admission::default(),
             lately: Lately::new(),
             clock: options.clock.clone(),
             #[cfg(test)]

@@ -76,6 +76,12 @@ impl ValueLog {
         out: &mut Vec<u8>,
         guard: &'a Guard,
     ) -> Result<(View<'a>, u64)> {
+        let is_point = matches!(access, Access::Point);
+        if is_point {
+            // All of it at once, and during the checks: else the value is waited for after the header.
+            self.prefetch(location);
+            self.prefetch_rest(location);
+        }
         let (segment, within) = self.locate(location)?;
         let wrong = |what| self.bad_record(location, what);
         if !is_base(segment, within, location) {
@@ -121,6 +127,11 @@ impl ValueLog {
                 copy(reader.onward(segment), within, location, out)?;
                 of_record(out, key).map_err(wrong)
             }
+            (ReadPath::Pread, None) if is_point => {
+                self.copy_cold(segment, location, out)?;
+                // Not noted as verified: what comes to memory may be another read of it.
+                return of_record(out, key).map_err(wrong);
+            }
             (ReadPath::Pread | ReadPath::Window | ReadPath::Onward, scan) => {
                 match scan {
                     // Scans have a measure of their own: their jumps.
@@ -147,6 +158,22 @@ impl ValueLog {
             self.lately.note(location, self.clock.now_ms());
         }
         Ok(found)
+    }
+
+    /// Reads the record of a single key from the disk: into the page cache if it is [admitted](super::admission).
+    fn copy_cold(&self, segment: &Segment, location: Location, out: &mut Vec<u8>) -> Result<()> {
+        let (file, within) = (&*segment.file, u64::from(segment.within(location)));
+        let read = self.cold_reads.fetch_add(1, Ordering::Relaxed);
+        // The page may have been admitted for a neighbour, and only the rest of this record be missing.
+        let was_evicted = segment.residency.swap_admitted(within, false)
+            && !self.mapping.is_resident(location.offset(), 1);
+        if self.admission.admits(read, location.allocated(), was_evicted) {
+            copy(file, within, location, out)?;
+            segment.residency.swap_admitted(within, true);
+            return Ok(());
+        }
+        out.resize(location.allocated() as usize, 0);
+        file.read_direct(within, out).map_err(|error| Error::io("read", file.path(), &error))
     }
 
     /// Asks the processor for the beginning of a record, if it is in memory. For what is read soon.

@@ -2,7 +2,8 @@
 //!
 //! A record in memory is copied from the random-access mapping. One that is not is one `pread` of
 //! just its bytes: an I/O error is then an error and not a signal, its checksum can be verified, and
-//! a record of several pages costs one read. A scan of small records reads a window, see
+//! a record of several pages costs one read; where memory is short it may go [past the page cache](super::admission).
+//! A scan of small records reads a window, see
 //! [`ScanReader`]. Large ones that follow each other are read in advance by the system, which goes on while it sees
 //! how far the scan is: so each of them is a read, in memory or not, unless it was read a moment ago. Pages that are read
 //! so are also cheaper to replace than mapped ones.

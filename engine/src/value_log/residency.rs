@@ -12,12 +12,15 @@ use super::placement::PAGE;
 /// One bit for each page of a segment. All accesses are relaxed: nothing is ordered by a hint.
 pub(super) struct Residency {
     bits: Box<[AtomicU64]>,
+    /// A record that begins there was [admitted](super::admission), and not found cold since.
+    admitted: Box<[AtomicU64]>,
 }
 
 impl Residency {
     pub(super) fn new(segment_bytes: u64) -> Self {
         let words = segment_bytes.div_ceil(PAGE).div_ceil(64);
-        Self { bits: (0..words).map(|_| AtomicU64::new(0)).collect() }
+        let none = || (0..words).map(|_| AtomicU64::new(0)).collect();
+        Self { bits: none(), admitted: none() }
     }
 
     /// Whether `[start, start + len)` of the segment is in memory; asks `kernel` when in doubt.
@@ -43,8 +46,25 @@ impl Residency {
         resident
     }
 
+    /// Notes whether the record at `start` is admitted; whether it was until now.
+    pub(super) fn swap_admitted(&self, start: u64, is_admitted: bool) -> bool {
+        let page = start / PAGE;
+        let (word, bit) = (&self.admitted[(page / 64) as usize], 1 << (page % 64));
+        let before = if is_admitted {
+            word.fetch_or(bit, Ordering::Relaxed)
+        } else {
+            word.fetch_and(!bit, Ordering::Relaxed)
+        };
+        before & bit != 0
+    }
+
     /// Forgets all.
-    pub(super) fn clear(&self) {
+    pub(super) fn reset(&self) {
+        self.admitted.iter().for_each(|word| word.store(0, Ordering::Relaxed));
+        self.clear();
+    }
+
+    fn clear(&self) {
         for word in &self.bits {
             if word.load(Ordering::Relaxed) != 0 {
                 word.store(0, Ordering::Relaxed);

@@ -167,7 +167,7 @@ impl Segment {
         self.free.store(false, Ordering::Relaxed);
         self.may_hold_old.store(true, Ordering::Relaxed);
         self.is_doubtful.store(false, Ordering::Relaxed);
-        self.residency.clear();
+        self.residency.reset();
         self.expiries.clear();
     }
 
@@ -205,6 +205,11 @@ impl Segment {
     pub(super) fn lasting(&self, now_ms: u64) -> u64 {
         let used = u64::from(self.tail.load(Ordering::Relaxed).saturating_sub(FIRST_RECORD));
         self.live().min(used.saturating_sub(self.expiries.expired(now_ms)))
+    }
+
+    /// Allocations under way, as a hint.
+    pub(super) fn pending(&self) -> u32 {
+        self.pending.load(Ordering::Relaxed)
     }
 
     pub(super) fn begin_pending(&self) {

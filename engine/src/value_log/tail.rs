@@ -11,6 +11,7 @@ use crate::sync::primitives::atomic::Ordering;
 use std::sync::Arc;
 
 use super::ValueLog;
+use super::blank::Advance;
 use super::location::Location;
 use super::once::record_to_write;
 use super::placement::{PAGE, place};
@@ -29,9 +30,6 @@ const KEPT_FOR_COPIES: usize = 2;
 /// Records of at least so many bytes are written by a call, not by stores through the mapping: a page that is
 /// stored to for the first time costs as much as several calls.
 const WRITTEN_FROM: usize = 512;
-/// A segment that is used again for records up to this size that are written once is not forgotten: it is synced with each
-/// group of the log, and each sync of forgotten blocks writes the file's metadata, too.
-const KEPT_BLOCKS_UP_TO: u64 = 2 * PAGE;
 
 /// What a segment is taken for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -161,18 +159,6 @@ pub(super) fn write_by_page(file: &dyn File, mut at: u64, mut bytes: &[u8]) -> s
     Ok(())
 }
 
-/// The tail has gone from `from` to `end`: if that is within a new page, brings the page to memory as zeros, or a write to a
-/// part of it would read it first. Under the tail's lock, so that no record is there yet.
-fn blank_last_page(file: &dyn File, from: u64, end: u64) {
-    let page = end / PAGE * PAGE;
-    if (from..end).contains(&page)
-        && let Err(error) = file.write_at(page, &[0; PAGE as usize])
-    {
-        // It costs that read; if the file is broken, the write of the record says so.
-        tracing::debug!(%error, "cannot blank a page of a value segment");
-    }
-}
-
 impl ValueLog {
     /// A place for a record. Under the key's stripe. Fails with [`ErrorKind::DiskFull`] when a new
     /// segment is needed and cannot be made; nothing is changed then.
@@ -219,9 +205,16 @@ impl ValueLog {
         self.allocated.fetch_add(start + len - from, Ordering::Relaxed);
         let location = Location::new(segment.start + start, len);
         let file = if purpose == Purpose::Once { tail.once.file.clone() } else { None };
-        // Relaxed: changed under the tail's lock.
-        if let Some(file) = file.as_ref().filter(|_| segment.may_hold_old.load(Ordering::Relaxed)) {
-            blank_last_page(&**file, from, start + len);
+        if let Some(file) = &file {
+            let advance = Advance {
+                from,
+                end: start + len,
+                segment_bytes: self.segment_bytes,
+                // Relaxed: changed under the tail's lock.
+                may_hold_old: segment.may_hold_old.load(Ordering::Relaxed),
+                has_company: segment.pending() > 1 || self.unsynced.has_any(),
+            };
+            advance.blank(&**file);
         }
         Some(Allocation { segment, location, file, is_filled: false })
     }
@@ -268,8 +261,7 @@ impl ValueLog {
             },
         };
         if let Some(segment) = self.segment(next)
-            && let Err(error) =
-                self.forget_old(segment, purpose == Purpose::Once && len <= KEPT_BLOCKS_UP_TO)
+            && let Err(error) = self.forget_old(segment, purpose == Purpose::Once)
         {
             // The next one who wants room asks again.
             tail.records.add_room(next, self.segment_bytes);
@@ -342,7 +334,8 @@ impl ValueLog {
     /// memory, or after a restart of the machine, they are on the disk only, and a store to a part of
     /// one brings it back first. Copies need no such help: they are written in whole pages.
     ///
-    /// `keeps_blocks`: the file is left as it is, and [each page is blanked](blank_last_page) when its turn comes.
+    /// `keeps_blocks`: the file is left as it is, and [each page is blanked](super::blank) when its turn comes. For a
+    /// segment that is synced with each group of the log: a sync of forgotten blocks writes the file's metadata, too.
     ///
     /// An error says that the segment has not all of its blocks any more, and cannot have them: a file
     /// system may give them back before it takes them anew.
