@@ -31,7 +31,7 @@ function tally(found) {
 }
 
 function isLoss(cell) {
-  return !cell.verdict.is_sound || ["lose", "lose-clearly", "failed"].includes(cell.verdict.badge);
+  return cell.verdict.problems.length > 0 || ["lose", "lose-clearly", "failed"].includes(cell.verdict.badge);
 }
 
 function rivalOf(verdict) {
@@ -68,7 +68,7 @@ function drawSummary() {
     + `All ${cells.length} measured cells, both flavours and every number of threads: ${tally(cells)}.`;
   const lost = measured.filter(isLoss).map((cell) => {
     const { verdict } = cell;
-    const text = outcome(verdict) + (verdict.is_sound ? "" : "; a store of ours failed");
+    const text = [outcome(verdict), ...verdict.problems].join("; ");
     return make("li", null,
       make("button", { type: "button", onclick: () => openCell(cell) }, `${titleOf(cell)}: ${text}`));
   });
@@ -137,28 +137,37 @@ function drawMatrix() {
   drawHighlight();
 }
 
-function drawLegend() {
-  const groups = new Map();
-  for (const entry of page.legend) {
-    const title = entry.concept ? `${entry.concept} ${entry.concept_title ?? ""}` : entry.concept_title ?? "Notes";
-    groups.set(title, [...(groups.get(title) ?? []), entry]);
-  }
-  const lists = [...groups].map(([title, entries]) => make("section", null,
-    make("h4", null, title),
-    make("ul", null, entries.map((entry) => make("li", { "data-reason": entry.reason },
-      make("button", { type: "button", "data-reason": entry.reason }, make("b", null, entry.reason), ` ${entry.title}`),
-      make("p", null, entry.text))))));
-  document.getElementById("legend").append(...lists);
+// A button that points at the cells of a reason, or of all reasons of a concept.
+function legendButton(name, title) {
+  return make("button", { type: "button", "data-reason": name }, make("b", null, name), ` ${title}`);
 }
 
-// Marks the cells of a reason, or the reasons of a cell, and dims the others.
+function legendEntry({ reason, title, text }) {
+  const isAbsent = reason === "R8" && page.results.environments.every((machine) => machine.mglru !== "on");
+  return make("li", { "data-reason": reason },
+    legendButton(reason, isAbsent ? `${title}: not here` : title),
+    make("p", null, isAbsent ? "This kernel chose what stays in memory without it; with it ratios may differ." : text));
+}
+
+function drawLegend() {
+  const concepts = [...new Set(page.legend.map((entry) => entry.concept))];
+  document.getElementById("legend").append(...concepts.map((concept) => {
+    const entries = page.legend.filter((entry) => entry.concept === concept);
+    return make("section", null,
+      make("h4", null, concept ? legendButton(concept, entries[0].concept_title) : "Notes"),
+      make("ul", null, entries.map(legendEntry)));
+  }));
+}
+
+// Marks the cells of a reason or a concept, or the reasons of a cell, and dims the others.
 function drawHighlight() {
-  const reason = pointed.reason ?? pointed.pinned;
-  const reasons = reason ? [reason] : pointed.cell ?? [];
+  const name = pointed.reason ?? pointed.pinned;
+  const named = page.legend.filter((entry) => name !== null && [entry.reason, entry.concept].includes(name));
+  const reasons = name ? named.map((entry) => entry.reason) : pointed.cell ?? [];
   for (const cell of document.querySelectorAll("#matrix td")) {
-    const has = reason !== null && cell.dataset.reasons.split(" ").includes(reason);
+    const has = name !== null && cell.dataset.reasons.split(" ").some((reason) => reasons.includes(reason));
     cell.classList.toggle("lit", has);
-    cell.classList.toggle("dim", reason !== null && !has);
+    cell.classList.toggle("dim", name !== null && !has);
   }
   for (const entry of document.querySelectorAll("#legend li")) {
     const has = reasons.includes(entry.dataset.reason);
@@ -222,6 +231,7 @@ function openCell(cell) {
     make("p", null, `${result}${ratios.length > 0 ? `; of the fastest rival: ${ratios.join(", ")}` : ""}`),
     make("ul", { class: "problem" }, verdict.problems.map((problem) => make("li", null, problem))),
     storesTable(cell),
+    limitTable(cell),
     make("h3", null, "Measure it again"),
     sourceOf(cell));
   dialog.showModal();
@@ -248,6 +258,15 @@ function storesTable(cell) {
         store.verified ? store.version : `${store.version}, NOT VERIFIED`,
       ];
     }));
+}
+
+// What each store used of the memory limit; nothing for a cell without one.
+function limitTable(cell) {
+  const rows = cell.stores.filter((store) => store.median_round?.memory_limit_bytes).map((store) => {
+    const { memory_limit_bytes: limit, memory_peak_bytes: peak, swap_peak_bytes: swap } = store.median_round;
+    return [storeLabel(store), ...[limit, peak, swap].map(mebibytes)];
+  });
+  return rows.length > 0 ? table("Memory, page cache included", ["Store", "Limit", "Peak", "Peak of swap"], rows) : "";
 }
 
 // One of a few: a group of radio buttons.

@@ -107,6 +107,12 @@ function drawResults() {
     make("div", { class: "boxes" }, figures, resultBox("defragment", "Defragment", defragmentTable)));
 }
 
+function swapText(machine, position) {
+  const stores = cells.filter((cell) => cell.environment === position).flatMap((cell) => cell.stores);
+  const file = Math.max(0, ...stores.map((store) => store.median_round?.swap_file_bytes ?? 0));
+  return mebibytes(machine.swap_bytes) + (file > 0 ? `; under a memory limit a file of ${mebibytes(file)}` : "");
+}
+
 function drawEnvironment() {
   const machines = page.results.environments;
   const heads = machines.length > 1 ? ["", ...machines.map((_, index) => `Machine ${index + 1}`)] : [];
@@ -123,7 +129,7 @@ function drawEnvironment() {
       row("Kernel", (machine) => machine.kernel),
       row("Device", (machine) => machine.device),
       row("File system", (machine) => machine.file_system),
-      row("Swap", (machine) => mebibytes(machine.swap_bytes)),
+      row("Swap", swapText),
       row("Transparent huge pages", (machine) => machine.huge_pages),
       row("Multi-generational LRU", (machine) => machine.mglru),
       row("Memory cgroup", (machine) => machine.cgroup),

@@ -20,6 +20,7 @@ use crate::recovery::RecoveryArguments;
 use crate::report::ReportArguments;
 use crate::router_scale::RouterScaleArguments;
 use crate::runner::{Limit, MEMORY_LIMIT_BYTES, SWAP_FILE_BYTES};
+use crate::scaling::ScalingArguments;
 use crate::service::{IsolationArguments, ServiceArguments};
 use crate::splits::SplitsArguments;
 use crate::store::{StoreChoice, StoreName};
@@ -42,6 +43,7 @@ pub(crate) enum Command {
     Compare(CompareArguments),
     Matrix(MatrixArguments),
     Report(ReportArguments),
+    Scaling(ScalingArguments),
     Splits(SplitsArguments),
     Jobs(JobsArguments),
     Recovery(RecoveryArguments),
@@ -246,6 +248,7 @@ mod tests {
                 "compare",
                 "matrix",
                 "report",
+                "scaling",
                 "splits",
                 "jobs",
                 "recovery",

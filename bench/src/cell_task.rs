@@ -87,12 +87,15 @@ impl CellTask {
         if !cell.workload.only_reads() {
             return bench.store.warm_up_writes();
         }
-        let length = Duration::from_secs_f64(if self.is_in_memory {
-            WARM_UP_SECONDS.min(cell.seconds)
-        } else {
-            COLD_WARM_UP_SECONDS.min(2.0 * cell.seconds)
-        });
-        bench.run(&plans(cell, Stream::WarmUp)?, length).map(drop)
+        let seconds = match cell.workload {
+            _ if self.is_in_memory => WARM_UP_SECONDS.min(cell.seconds),
+            // A cache of single values fills by one value a read.
+            Workload::GetHitZipf | Workload::GetHitUniform => {
+                COLD_WARM_UP_SECONDS.min(5.0 * cell.seconds)
+            }
+            _ => COLD_WARM_UP_SECONDS.min(2.0 * cell.seconds),
+        };
+        bench.run(&plans(cell, Stream::WarmUp)?, Duration::from_secs_f64(seconds)).map(drop)
     }
 }
 
@@ -130,6 +133,7 @@ fn report(cell: &Cell, store: StoreName, device: &Device, ran: &Ran) -> Result<C
         latency_samples: latencies.count(),
         device_read_bytes: outcome.usage.device_read_bytes,
         device_reads_source: device.source().into(),
+        reads_in_flight: None,
         syncs: outcome.usage.syncs,
         timeline: if is_timed { outcome.timeline() } else { Vec::new() },
         events: ran.events.clone(),

@@ -15,7 +15,7 @@ use crate::task::Task;
 use crate::workload::name;
 use crate::{
     amplification, apexstore, checkpoint, cluster, compare, compression, defragment, jobs, matrix,
-    memory, recovery, report, router_scale, runner, service, splits,
+    memory, recovery, report, router_scale, runner, scaling, service, splits,
 };
 
 /// Runs a subcommand; false if it ran but found a fault.
@@ -33,6 +33,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<bool> {
             }
             Ok(true)
         }
+        Command::Scaling(arguments) => scaling::run(&arguments),
         Command::Splits(arguments) => splits::run(&arguments),
         Command::Jobs(arguments) => jobs::run(&arguments),
         Command::Recovery(arguments) => recovery::run(&arguments),

@@ -160,7 +160,6 @@ impl Corpus {
         let store = self.store.open(data)?;
         let progress = Progress::new("defragmenting", self.records);
         store.defragment()?;
-        store.close()?;
         progress.end();
         Ok(())
     }

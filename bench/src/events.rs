@@ -2,14 +2,14 @@
 //! that the store begins by itself.
 //!
 //! Invariants: each forced job has the second when it was due beside the one when it began; a job of the
-//! store's own is told once, at the look that found it.
+//! store's own is told once, as ending at the look that found it.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
 use crate::output::EventResult;
-use crate::store::{JobsDone, Store};
+use crate::store::{Jobs, JobsDone};
 
 /// What is forced at which second of the seeds' window.
 const OF_THE_SEEDS: [(u64, Event); 3] =
@@ -31,7 +31,7 @@ enum Event {
 
 /// The events of one window, kept by one of its threads.
 pub(crate) struct Events<'a> {
-    store: &'a dyn Store,
+    jobs: &'a dyn Jobs,
     to_come: Vec<(Duration, Event)>,
     /// What the store had done at the last look.
     known: JobsDone,
@@ -41,11 +41,11 @@ pub(crate) struct Events<'a> {
 
 impl<'a> Events<'a> {
     /// Of a window of that length, which begins now.
-    pub(crate) fn new(store: &'a dyn Store, length: Duration) -> Self {
+    pub(crate) fn new(jobs: &'a dyn Jobs, length: Duration) -> Self {
         let mut to_come = schedule(length);
         to_come.reverse();
-        let known = store.jobs_done();
-        Self { store, to_come, known, next_look: Duration::ZERO, found: Vec::new() }
+        let known = jobs.done();
+        Self { jobs, to_come, known, next_look: Duration::ZERO, found: Vec::new() }
     }
 
     /// To be called between operations: forces what is due; whether that was anything.
@@ -61,11 +61,11 @@ impl<'a> Events<'a> {
         let began = Instant::now();
         let event = match event {
             Event::Reorganize => {
-                self.store.reorganize()?;
+                self.jobs.reorganize()?;
                 "reorganize"
             }
             Event::Checkpoint => {
-                self.store.checkpoint()?;
+                self.jobs.checkpoint()?;
                 "checkpoint"
             }
         };
@@ -76,7 +76,7 @@ impl<'a> Events<'a> {
             took_s: began.elapsed().as_secs_f64(),
         });
         // What was forced is not the store's own.
-        self.known = self.store.jobs_done();
+        self.known = self.jobs.done();
         Ok(true)
     }
 
@@ -86,21 +86,24 @@ impl<'a> Events<'a> {
     }
 
     fn look(&mut self, now: Duration) {
-        let done = self.store.jobs_done();
-        let new = [
-            ("organic-reorganize", done.reorganizes > self.known.reorganizes),
-            ("organic-checkpoint", done.checkpoints > self.known.checkpoints),
-            ("organic-split", done.splits > self.known.splits),
+        let done = self.jobs.done();
+        let kinds = [
+            ("organic-reorganize", self.known.reorganizes, done.reorganizes),
+            ("organic-checkpoint", self.known.checkpoints, done.checkpoints),
+            ("organic-split", self.known.splits, done.splits),
         ];
         self.known = done;
-        self.found.extend(new.into_iter().filter(|(_, is_new)| *is_new).map(|(event, _)| {
-            EventResult {
-                event: event.into(),
-                due_s: None,
-                began_s: now.as_secs_f64(),
-                took_s: 0.0,
+        for (event, known, done) in kinds {
+            if done.count > known.count {
+                let took = Duration::from_micros(done.time_us.saturating_sub(known.time_us));
+                self.found.push(EventResult {
+                    event: event.into(),
+                    due_s: None,
+                    began_s: now.saturating_sub(took).as_secs_f64(),
+                    took_s: took.as_secs_f64(),
+                });
             }
-        }));
+        }
     }
 }
 
@@ -113,8 +116,43 @@ fn schedule(length: Duration) -> Vec<(Duration, Event)> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
-    use crate::store::memory::{Fault, MemoryStore};
+    use crate::store::Done;
+
+    /// Counts checkpoints, of half a second each.
+    #[derive(Default)]
+    struct Counted(Cell<u64>);
+
+    impl Jobs for Counted {
+        fn reorganize(&self) -> Result<()> {
+            Ok(())
+        }
+
+        fn checkpoint(&self) -> Result<()> {
+            self.0.update(|count| count + 1);
+            Ok(())
+        }
+
+        fn done(&self) -> JobsDone {
+            let checkpoints = Done { count: self.0.get(), time_us: 500_000 * self.0.get() };
+            JobsDone { checkpoints, ..JobsDone::default() }
+        }
+    }
+
+    #[test]
+    fn a_job_of_the_stores_own_is_told_once_with_its_time() {
+        let jobs = Counted::default();
+        let mut events = Events::new(&jobs, Duration::from_secs(30));
+        jobs.checkpoint().expect("checkpoint");
+        for second in [2, 3] {
+            assert!(!events.pass(Duration::from_secs(second)).expect("pass"));
+        }
+        let event = "organic-checkpoint".into();
+        let expected = EventResult { event, due_s: None, began_s: 1.5, took_s: 0.5 };
+        assert_eq!(events.into_results(), [expected]);
+    }
 
     #[test]
     fn a_short_window_has_all_events_of_a_long_one() {
@@ -129,8 +167,8 @@ mod tests {
 
     #[test]
     fn what_is_due_is_forced_once_and_in_order() {
-        let store = MemoryStore::new(Fault::None);
-        let mut events = Events::new(&store, Duration::from_secs(10));
+        let jobs = Counted::default();
+        let mut events = Events::new(&jobs, Duration::from_secs(10));
         let passes = [1, 2, 3, 9, 9, 9]
             .map(|second| events.pass(Duration::from_secs(second)).expect("pass"));
         assert_eq!(passes, [false, true, false, true, true, false]);

@@ -74,7 +74,8 @@ impl Bench<'_> {
                 Workload::GetHitZipf | Workload::GetHitUniform => self.get(plan, runner, true),
                 Workload::ScanZipf | Workload::ScanUniform => self.scan(plan, runner),
                 Workload::YcsbE => {
-                    let events = (thread == 0).then(|| Events::new(self.store, length));
+                    let jobs = self.store.jobs().filter(|_| thread == 0);
+                    let events = jobs.map(|jobs| Events::new(jobs, length));
                     self.ycsb_e(plan, runner, thread, events, &notes)
                 }
             }

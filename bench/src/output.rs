@@ -50,6 +50,9 @@ pub(crate) struct CellResult {
     /// `device`: reads by all processes of the machine; `process pages`: there is no device to
     /// ask, so pages read by this one.
     pub(crate) device_reads_source: String,
+    /// Reads that the device had under way, on average; none without a device to ask.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reads_in_flight: Option<f64>,
     /// Syncs of the process in the window.
     pub(crate) syncs: u64,
     /// ycsb-e: scans by second.
@@ -152,6 +155,7 @@ pub(crate) mod tests {
             latency_samples: 25,
             device_read_bytes: 4096,
             device_reads_source: "device".into(),
+            reads_in_flight: None,
             syncs: 25,
             timeline: Vec::new(),
             events: Vec::new(),

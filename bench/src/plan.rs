@@ -19,6 +19,9 @@ const MIN_DRAWS_PER_THREAD: usize = 1 << 15;
 const DRAWS_PER_SECOND: f64 = 2e5;
 /// Durable writes a second, of all threads, that a plan of new keys is made for.
 const WRITES_PER_SECOND: f64 = 400_000.0;
+/// The same for the inserts of ycsb-e, and where scans wait for the disk and plans take memory from the store.
+const YCSB_INSERTS_PER_SECOND: f64 = 200_000.0;
+const COLD_YCSB_INSERTS_PER_SECOND: f64 = 20_000.0;
 /// Entries that may be missing after a scan's start in a corpus with deletes.
 const SCAN_SLACK: u64 = 2 * SCAN_ENTRIES as u64;
 
@@ -83,8 +86,11 @@ impl Plan {
                 let mut plan =
                     Self::of(cell, &keys, KeyKind::Existing, drawn(cell, &keys, &mut rng)?)?;
                 plan.is_insert = plan.records.iter().map(|_| rng.random_bool(0.05)).collect();
-                let inserts =
-                    numbers(cell, thread, 0.05 * WRITES_PER_SECOND / 2.0, keys.new_keys());
+                let per_second = match cell.scenario.is_larger_than_memory() {
+                    true => COLD_YCSB_INSERTS_PER_SECOND,
+                    false => YCSB_INSERTS_PER_SECOND,
+                };
+                let inserts = numbers(cell, thread, per_second, keys.new_keys());
                 plan.insert_keys = KeyBlock::new(&keys, new_keys(cell), &inserts);
                 plan.insert_records = inserts;
                 Ok(plan)

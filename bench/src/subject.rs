@@ -1,7 +1,7 @@
 //! A store with the data that a cell starts from, measured as often as asked for.
 //!
 //! Invariants: the corpus is loaded once, in a process of its own, and stays as it was loaded; a window
-//! that writes begins with a fresh synced copy of it; each window has a process of its own, which finds
+//! that changes it begins with a fresh synced copy; each window has a process of its own, which finds
 //! the data in the page cache if it fits in memory, and not at all if it is larger.
 
 use std::path::{Path, PathBuf};
@@ -98,7 +98,7 @@ impl<'a> Subject<'a> {
 
     /// Whether a window has data of its own.
     pub(crate) fn needs_copy(&self) -> bool {
-        !self.cell.workload.only_reads() || self.after.is_some() || self.shares_corpus
+        self.cell.changes_data() || self.after.is_some() || self.shares_corpus
     }
 
     /// Measures one window of `seconds`, in one piece.
@@ -133,7 +133,7 @@ impl<'a> Subject<'a> {
 
     /// Tidies up after that window, and completes what it found.
     pub(crate) fn end(&self, played: Result<Checked>) -> Result<Checked> {
-        if !self.keeps_copy && !self.cell.workload.only_reads() {
+        if !self.keeps_copy && self.cell.changes_data() {
             self.scratch.clear(&self.name)?;
         }
         let (result, problems) = played?;
@@ -150,7 +150,7 @@ impl<'a> Subject<'a> {
             return Ok(self.corpus.data(self.dir));
         }
         let copy = self.scratch.path(&self.name);
-        let is_as_it_was = self.has_copy && self.cell.workload.only_reads();
+        let is_as_it_was = self.has_copy && !self.cell.changes_data();
         if !is_as_it_was {
             eprintln!("copying the corpus");
             self.scratch.copy(&self.name, &self.corpus.data(self.dir))?;

@@ -48,8 +48,8 @@ impl Device {
     }
 
     /// Reads that the device has completed, of all processes.
-    pub(crate) fn reads(&self) -> Option<u64> {
-        self.statistic(0)
+    pub(crate) fn reads(&self) -> Option<DeviceReads> {
+        Some(DeviceReads { count: self.statistic(0)?, under_way_ms: self.statistic(3)? })
     }
 
     /// Whether it has requests under way.
@@ -66,6 +66,27 @@ impl Device {
     fn statistic(&self, position: usize) -> Option<u64> {
         let text = fs::read_to_string(self.statistics.as_ref()?).ok()?;
         text.split_whitespace().nth(position)?.parse().ok()
+    }
+}
+
+/// Reads of a device.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct DeviceReads {
+    pub(crate) count: u64,
+    /// The times of all of them, added up.
+    under_way_ms: u64,
+}
+
+impl DeviceReads {
+    /// Adds those between two looks at the device.
+    pub(crate) fn add(&mut self, before: Self, after: Self) {
+        self.count += after.count.saturating_sub(before.count);
+        self.under_way_ms += after.under_way_ms.saturating_sub(before.under_way_ms);
+    }
+
+    /// How many were under way on average, if they were those of so many seconds (Little's law).
+    pub(crate) fn in_flight(self, seconds: f64) -> f64 {
+        if seconds > 0.0 { self.under_way_ms as f64 / 1e3 / seconds } else { 0.0 }
     }
 }
 
@@ -88,7 +109,9 @@ impl Usage {
         let device_read_bytes = read_bytes();
         Self {
             cpu_s: cpu_seconds(),
-            device_reads: device.reads().unwrap_or(device_read_bytes / PAGE_BYTES),
+            device_reads: device
+                .reads()
+                .map_or(device_read_bytes / PAGE_BYTES, |reads| reads.count),
             device_read_bytes,
             syncs: syncs::count(),
         }
@@ -241,6 +264,15 @@ mod tests {
         file.set_len(0).expect("cut");
         file.set_len(1 << 40).expect("grow");
         assert_eq!(end_of_data(&file).expect("hole"), 0);
+    }
+
+    #[test]
+    fn reads_in_flight_are_their_times_over_the_window() {
+        let at = |count, under_way_ms| DeviceReads { count, under_way_ms };
+        let mut reads = DeviceReads::default();
+        reads.add(at(10, 500), at(30, 4500));
+        reads.add(at(100, 9000), at(110, 13_000));
+        assert_eq!((reads.count, reads.in_flight(2.0), reads.in_flight(0.0)), (30, 4.0, 0.0));
     }
 
     #[test]

@@ -29,6 +29,11 @@ pub(crate) fn verify(bench: &Bench<'_>, plans: &[Plan], ran: &Ran) -> Result<Vec
     if ran.outcome.counted() == 0 {
         problems.push("no operation ended within the window".into());
     }
+    let is_used_up = |(plan, made): (&Plan, &usize)| *made == plan.insert_records.len();
+    if bench.cell.workload == Workload::YcsbE && plans.iter().zip(&ran.inserts).any(is_used_up) {
+        problems
+            .push("the new keys ran out before the end of the timeline: raise --records".into());
+    }
     let expectation = Expectation::new(bench, plans, ran);
     let (expected, found) = (expectation.count(), bench.store.count()?);
     if expected != found {
@@ -144,7 +149,7 @@ fn last_updates(plan: &Plan, started: u64) -> HashMap<u64, u64> {
     (first..started).map(|number| (record(number), number)).collect()
 }
 
-/// Random records, and those that the window changed first and last.
+/// Random records, all that the window updated, and those that it deleted last.
 fn check_records(bench: &Bench<'_>, expectation: &Expectation<'_>) -> Result<Vec<String>> {
     let loaded = bench.cell.loaded_records();
     let mut problems = Vec::new();
@@ -154,7 +159,7 @@ fn check_records(bench: &Bench<'_>, expectation: &Expectation<'_>) -> Result<Vec
     let mut rng = generator(Stream::Verify, 0);
     let uniform = Draws::uniform(loaded)?;
     let mut records: Vec<u64> = (0..SAMPLES).map(|_| uniform.draw(&mut rng)).collect();
-    records.extend(expectation.updated.keys().take(SAMPLES));
+    records.extend(expectation.updated.keys());
     let ends = expectation.started.iter().zip(0..).map(|(&started, thread)| {
         started.saturating_sub(1) * expectation.started.len() as u64 + thread
     });

@@ -184,6 +184,12 @@ impl Cell {
     pub(crate) fn is_aged(&self) -> bool {
         self.flavour == Flavour::Field && self.workload.is_scan()
     }
+
+    /// Whether a window leaves other files than it found: by its writes, or because a store puts in order what
+    /// scans had to fetch from all over the disk.
+    pub(crate) fn changes_data(&self) -> bool {
+        !self.workload.only_reads() || self.is_aged() && self.scenario.is_larger_than_memory()
+    }
 }
 
 /// The name of a value on the command line.

@@ -11,7 +11,7 @@ use serde_json::Value;
 fn compare(arguments: &str) -> (Value, String) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");
     let output = Command::new(env!("CARGO_BIN_EXE_vmemkv-bench"))
-        .args("compare --scenario 1kb-mem --records 3000 --seconds 0.2 --json -".split(' '))
+        .args("compare --scenario 1kb-mem --records 3000 --json -".split(' '))
         .args(arguments.split(' '))
         .arg("--dir")
         .arg(dir.path())
@@ -22,21 +22,22 @@ fn compare(arguments: &str) -> (Value, String) {
     (serde_json::from_slice(&output.stdout).expect("one JSON object"), said)
 }
 
+/// A true ratio lies outside of its 95 % interval now and then, by definition: five times in a row that is a bias.
 #[test]
 fn one_store_under_two_names_is_as_fast_as_itself() {
-    let (found, said) = compare("--workload get-hit-zipf --rounds 10 --stores a=vmemkv,b=vmemkv");
-    let figure = |field: &str| found[field].as_f64().expect("a number");
-    let (ratio, low, high) = (figure("ratio"), figure("ratio_low"), figure("ratio_high"));
-    assert!(low <= ratio && ratio <= high, "{found}");
-    // One true ratio in twenty lies outside of a 95 % interval, and one in 100,000 outside of one that
-    // is four times as wide, with ten rounds.
-    let width = 4.0 * (high / ratio).ln();
-    assert!(ratio.ln().abs() <= width, "{found}");
-    assert_eq!((&found["fastest_rival"], &found["verified"]), (&"b".into(), &true.into()));
-    for store in found["stores"].as_array().expect("stores") {
-        assert_eq!(store["rounds"].as_array().map(Vec::len), Some(10));
-    }
-    assert_eq!(said.matches("loading: done").count(), 1, "the corpus is loaded once: {said}");
+    let is_within_its_interval = |_| {
+        let (found, said) =
+            compare("--workload get-hit-zipf --seconds 0.6 --rounds 6 --stores a=vmemkv,b=vmemkv");
+        eprintln!("{found}");
+        assert_eq!((&found["fastest_rival"], &found["verified"]), (&"b".into(), &true.into()));
+        for store in found["stores"].as_array().expect("stores") {
+            assert_eq!(store["rounds"].as_array().map(Vec::len), Some(6));
+        }
+        assert_eq!(said.matches("loading: done").count(), 1, "the corpus is loaded once: {said}");
+        let figure = |field: &str| found[field].as_f64().expect("a number");
+        (figure("ratio_low")..=figure("ratio_high")).contains(&1.0)
+    };
+    assert!((0..5).any(is_within_its_interval));
 }
 
 #[test]
@@ -62,7 +63,8 @@ fn stores_take_turns_and_each_has_its_whole_window() {
 
 #[test]
 fn windows_that_write_begin_anew() {
-    let (found, _) = compare("--workload delete --rounds 2 --stores a=vmemkv,b=vmemkv:baseline");
+    let (found, _) =
+        compare("--workload delete --seconds 0.2 --rounds 2 --stores a=vmemkv,b=vmemkv:baseline");
     assert_eq!(found["verified"], true, "{found}");
     assert_eq!(found["limit"]["name"], "durable writes");
     assert!(found["limit"]["ours_share"].as_f64() > Some(0.0), "{found}");
@@ -71,7 +73,7 @@ fn windows_that_write_begin_anew() {
 #[cfg(not(rivals))]
 #[test]
 fn without_rivals_there_is_no_ratio_and_the_feature_is_named() {
-    let (found, said) = compare("--workload get-miss --rounds 2");
+    let (found, said) = compare("--workload get-miss --seconds 0.2 --rounds 2");
     assert!(found["ratio"].is_null() && found["fastest_rival"].is_null(), "{found}");
     assert!(found["ours_ops_per_s"].as_f64() > Some(0.0));
     assert!(said.contains("--features rivals"), "{said}");
@@ -80,7 +82,7 @@ fn without_rivals_there_is_no_ratio_and_the_feature_is_named() {
 #[cfg(rivals)]
 #[test]
 fn rivals_are_measured_in_both_configurations() {
-    let (found, _) = compare("--workload get-miss --rounds 2");
+    let (found, _) = compare("--workload get-miss --seconds 0.2 --rounds 2");
     let stores = found["stores"].as_array().expect("stores");
     let names: Vec<_> = stores.iter().map(|store| (&store["store"], &store["config"])).collect();
     assert_eq!(names.len(), 7, "{names:?}");

@@ -31,6 +31,26 @@ fn a_cell_larger_than_memory_is_limited_or_refused() {
 }
 
 #[test]
+fn cold_scans_of_scattered_values_begin_with_the_corpus_as_it_was_loaded() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");
+    let output = Command::new(env!("CARGO_BIN_EXE_vmemkv-bench"))
+        .args("compare --scenario 1kb-ltm --workload scan-uniform --flavour field".split(' '))
+        .args("--records 3000 --seconds 0.1 --rounds 2 --stores vmemkv".split(' '))
+        .args("--swap-bytes 0 --json - --dir".split(' '))
+        .arg(dir.path())
+        .output()
+        .expect("start vmemkv-bench");
+    let said = String::from_utf8_lossy(&output.stderr);
+    if !output.status.success() {
+        assert!(said.contains("none can be made"), "{said}");
+        return;
+    }
+    assert_eq!(said.matches("copying the corpus").count(), 2, "{said}");
+    let result: Value = serde_json::from_slice(&output.stdout).expect("one JSON object");
+    assert_eq!(result["stores"][0]["memory_limit_bytes"], 1 << 30, "{result}");
+}
+
+#[test]
 fn too_little_memory_is_reported_as_a_kill_and_never_as_a_figure() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");
     let output = Command::new(env!("CARGO_BIN_EXE_vmemkv-bench"))

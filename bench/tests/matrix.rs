@@ -83,6 +83,8 @@ fn a_run_goes_on_where_the_last_one_ended_and_a_loss_is_told() {
     fs::write(dir.path().join("foreign.json"), foreign.to_string()).expect("write");
     fs::write(dir.path().join("README.md"), "<!-- matrix:begin -->\n<!-- matrix:end -->\n")
         .expect("write");
+    // Into cells that this very run measures.
+    fs::remove_file(&results).expect("remove");
     let (text, _) = bench(dir.path(), &format!("{CELLS} --merge foreign.json"));
     let (report, _) = bench(dir.path(), "report results.json --out report.html --readme README.md");
     let readme = fs::read_to_string(dir.path().join("README.md")).expect("readme");
@@ -90,5 +92,5 @@ fn a_run_goes_on_where_the_last_one_ended_and_a_loss_is_told() {
         assert!(place.contains("LOSE") && place.contains("hare"), "{place}");
     }
     let page = fs::read_to_string(dir.path().join("report.html")).expect("page");
-    assert!(page.contains("\"lose-clearly\"") && page.contains("hare"));
+    assert!(page.contains(r#""badge":"lose-clearly""#) && page.contains("hare"));
 }

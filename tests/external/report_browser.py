@@ -64,13 +64,17 @@ def cell(place, flavour, threads, stores):
     }
 
 
-def results():
+def results(mglru):
     """Wins, one loss, a store that failed, and most of the matrix missing."""
     events = [("reorganize", 5.0, 0.7), ("checkpoint", 10.2, 1.5), ("checkpoint", 25.0, 0.4)]
     events = [*events, ("organic-merge", 17.0, 0.3)]
     ran = {
         "timeline": [1000 + 50 * (second % 7) for second in range(31)],
         "events": [{"event": event, "began_s": began, "took_s": took} for event, began, took in events],
+    }
+    limited = {
+        "memory_limit_bytes": 512 << 20, "memory_peak_bytes": 499 << 20, "swap_peak_bytes": 3 << 20,
+        "swap_file_bytes": 64 << 20, "cgroup": "v2",
     }
     wins = [store("vmemkv:inline", 3000.0), store("vmemkv:bf", 2990.0), store("lmdb:tuned", 1000.0)]
     failed = {**store("rocksdb:seed", 1.0), "ops_per_s": None, "rounds": [], "failure": MARKUP}
@@ -89,12 +93,12 @@ def results():
         "format": 1,
         "environments": [{
             "cpu": "Example CPU", "cpus": 2, "memory_bytes": 8 << 30, "kernel": "Linux 6", "huge_pages": "madvise",
-            "mglru": "on", "swap_bytes": 0, "file_system": "ext4", "device": "disk", "cgroup": "v2",
+            "mglru": mglru, "swap_bytes": 0, "file_system": "ext4", "device": "disk", "cgroup": "v2",
         }],
         "cells": [
             cell("insert 1kb-mem", "seed", 32, [*wins, failed]),
             cell("insert 1kb-ltm", "seed", 32, wins),
-            cell(LOST, "seed", 32, [store("vmemkv:inline", 500.0), store("rocksdb:tuned", 1000.0)]),
+            cell(LOST, "seed", 32, [store("vmemkv:inline", 500.0, limited), store("rocksdb:tuned", 1000.0)]),
             cell("ycsb-e 1kb-mem", "seed", 32, [
                 store("vmemkv:inline", 1100.0, ran), store("rocksdb:seed", 700.0, {"timeline": [700] * 31}),
             ]),
@@ -163,6 +167,9 @@ def check_content(page):
     text = page.find(f"[data-cell='{LOST}']").text
     check("LOSE" in text and "0.50x" in text and "rocksdb:tuned" in text, f"the loss: {text!r}")
     check("0.50x" in page.find("#losses").text, "the loss is not in the summary")
+    check("killed" in page.find("#losses").text, "a rival that failed is not in the summary")
+    check("a file of 64 MiB" in page.find("#machines").text, "the swap file is not named")
+    check("not here" not in page.find("#legend").text, "the multi-generational LRU is on")
     check("not measured" in page.find("[data-cell='delete 64kb-ltm']").text, "a gap is not named")
     check("12.5 %" in page.find("[data-result='jobs']").text, "no background job")
     check("7.25x" in page.find("[data-result='service']").text, "no service")
@@ -181,9 +188,12 @@ def check_reasons(page):
     check(not having & page.cells("#matrix td.dim"), "a cell of the reason is dim")
     ActionChains(page.browser).move_to_element(page.find("h1")).perform()
     check(not page.cells("#matrix td.lit"), "cells stay marked")
-    # By keyboard, from the reason before it.
-    page.run("document.querySelector('#legend li[data-reason=R7] button').focus()")
-    ActionChains(page.browser).send_keys(Keys.TAB).perform()
+    ActionChains(page.browser).move_to_element(page.find("#legend button[data-reason=C5]")).perform()
+    check(page.cells("#matrix td.lit") == having, "pointing at a concept does not mark the cells of its reasons")
+    ActionChains(page.browser).move_to_element(page.find("h1")).perform()
+    # By keyboard, from the reason behind it.
+    page.run("document.querySelector('#legend li[data-reason=R9] button').focus()")
+    ActionChains(page.browser).key_down(Keys.SHIFT).send_keys(Keys.TAB).key_up(Keys.SHIFT).perform()
     check(page.cells("#matrix td.lit") == having, "the focus on a reason does not mark its cells")
     page.run("document.activeElement.blur()")
     ActionChains(page.browser).move_to_element(page.find(f"[data-cell='{LOST}'] .badge")).perform()
@@ -196,6 +206,7 @@ def check_details(page):
     page.find(f"[data-cell='{LOST}'] .open").click()
     text = page.browser.find_element(By.ID, "cell").text
     check("--workload get-hit-zipf" in text and "300.0 us" in text, f"behind the cell: {text!r}")
+    check(all(f"{figure} MiB" in text for figure in (512, 499, 3)), f"no limit, peak and swap: {text!r}")
     ActionChains(page.browser).send_keys(Keys.ESCAPE).perform()
     page.wait("return !document.getElementById('cell').open", "the end of the dialog")
 
@@ -256,6 +267,14 @@ def start_browser(profile):
     return webdriver.Chrome(options=options, service=webdriver.ChromeService(programs["chromedriver"]))
 
 
+def report(binary, folder, mglru):
+    """Makes the page of a machine with that state of the multi-generational LRU; its address."""
+    source, page = folder / f"{mglru}.json", folder / f"{mglru}.html"
+    source.write_text(json.dumps(results(mglru)))
+    subprocess.run([binary.resolve(), "report", source, "--out", page], check=True)
+    return page.as_uri()
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
@@ -264,14 +283,11 @@ def main():
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=arguments.work_dir, ignore_cleanup_errors=True) as name:
         folder = Path(name).resolve()
-        (folder / "results.json").write_text(json.dumps(results()))
-        command = [arguments.binary.resolve(), "report", folder / "results.json", "--out", folder / "report.html"]
-        subprocess.run(command, check=True)
         browser = start_browser(folder / "profile")
         try:
             page = Page(browser)
             page.emulate("light")
-            browser.get((folder / "report.html").as_uri())
+            browser.get(report(arguments.binary, folder, "on"))
             for step in (check_content, check_reasons, check_details, check_charts, check_switches, check_schemes):
                 step(page)
             if arguments.screenshots:
@@ -283,6 +299,8 @@ def main():
             check_phone(page)
             if arguments.screenshots:
                 page.save(arguments.screenshots / "phone.png")
+            browser.get(report(arguments.binary, folder, "absent"))
+            check("not here" in page.find("#legend li[data-reason=R8]").text, "R8 on a kernel without it")
             errors = [entry["message"] for entry in browser.get_log("browser") if entry["level"] == "SEVERE"]
             check(not errors, f"errors of the page: {errors}")
         finally:

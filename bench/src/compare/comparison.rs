@@ -18,7 +18,7 @@ use crate::{system, turns};
 
 use super::contestant::Contestant;
 use super::heats::{Entry, Room, heats};
-use super::limit::{self, Physical};
+use super::limit::Physical;
 use super::pace::Pace;
 
 /// Data of all stores together, corpora and copies. More is not kept from one window to the next.
@@ -50,7 +50,7 @@ pub(crate) struct Compared {
     pub(crate) cell: Cell,
     pub(crate) contestants: Vec<Contestant>,
     /// What the disk could do.
-    pub(super) physical: Option<Physical>,
+    pub(crate) physical: Option<Physical>,
     /// Whether no store failed and each held what it should.
     pub(crate) is_sound: bool,
 }
@@ -125,7 +125,7 @@ impl Comparison<'_> {
                 }
             }
         }
-        let physical = limit::measure(&cell, &scratch)?;
+        let physical = Physical::measure(&cell, &scratch)?;
         Ok(Compared { cell: Cell { seconds: shortest_s, ..cell }, contestants, physical, is_sound })
     }
 
@@ -149,7 +149,8 @@ impl Comparison<'_> {
             };
             let disk_bytes = if subject.needs_copy() { corpus_bytes } else { 0 };
             let ops_per_s = contestants[number].speed().unwrap_or(0.0);
-            Ok(Entry { number, ops_per_s, needs: Room { memory_bytes, disk_bytes } })
+            let is_rival = contestants[number].name != contestants[0].name;
+            Ok(Entry { number, is_rival, ops_per_s, needs: Room { memory_bytes, disk_bytes } })
         });
         entries.collect()
     }

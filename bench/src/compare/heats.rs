@@ -1,7 +1,7 @@
 //! Which stores of a round take [turns](crate::turns) with each other. Pure.
 //!
 //! Invariants: each store is in one heat; a heat fits into memory and onto the disk, or is one store; ours is in the
-//! first, with the rivals that were fastest so far, since those decide the ratio.
+//! first, with the rivals that were fastest so far, since those decide the ratio; its variants come last.
 
 /// Memory and disk, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,6 +15,7 @@ pub(super) struct Room {
 pub(super) struct Entry {
     /// 0 is ours.
     pub(super) number: usize,
+    pub(super) is_rival: bool,
     /// In the rounds so far; 0 before the first.
     pub(super) ops_per_s: f64,
     pub(super) needs: Room,
@@ -22,8 +23,8 @@ pub(super) struct Entry {
 
 /// The numbers of the stores, heat by heat.
 pub(super) fn heats(mut entries: Vec<Entry>, room: Room) -> Vec<Vec<usize>> {
-    let rank = |entry: &Entry| if entry.number == 0 { f64::INFINITY } else { entry.ops_per_s };
-    entries.sort_by(|a, b| rank(b).total_cmp(&rank(a)));
+    let kind = |entry: &Entry| (entry.number != 0, !entry.is_rival);
+    entries.sort_by(|a, b| kind(a).cmp(&kind(b)).then(b.ops_per_s.total_cmp(&a.ops_per_s)));
     let (mut heats, mut used) = (Vec::<Vec<usize>>::new(), Room::default());
     for Entry { number, needs, .. } in entries {
         used.memory_bytes += needs.memory_bytes;
@@ -47,13 +48,15 @@ mod tests {
     fn ours_is_beside_the_fastest_rivals_that_there_is_room_for() {
         let needs = Room { memory_bytes: 10, disk_bytes: 100 };
         let within = |memory_bytes, disk_bytes| {
-            let rates = [1.0, 2.0, 9.0, 5.0].into_iter().enumerate();
-            let entries = rates.map(|(number, ops_per_s)| Entry { number, ops_per_s, needs });
+            let stores = [(false, 1.0), (false, 20.0), (true, 2.0), (true, 9.0)];
+            let entries = stores.into_iter().enumerate().map(|(number, (is_rival, ops_per_s))| {
+                Entry { number, is_rival, ops_per_s, needs }
+            });
             heats(entries.collect(), Room { memory_bytes, disk_bytes })
         };
-        assert_eq!(within(40, 400), [[0, 2, 3, 1]]);
-        assert_eq!(within(29, 400), [[0, 2], [3, 1]]);
-        assert_eq!(within(40, 300), [&[0, 2, 3][..], &[1]]);
-        assert_eq!(within(0, 0), [[0], [2], [3], [1]]);
+        assert_eq!(within(40, 400), [[0, 3, 2, 1]]);
+        assert_eq!(within(29, 400), [[0, 3], [2, 1]]);
+        assert_eq!(within(40, 300), [&[0, 3, 2][..], &[1]]);
+        assert_eq!(within(0, 0), [[0], [3], [2], [1]]);
     }
 }

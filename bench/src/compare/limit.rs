@@ -3,29 +3,22 @@
 //!
 //! Invariants: measured right after the stores, on their disk; a share of it is never overstated.
 
-use std::fs::{File, OpenOptions};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
-use std::time::{Duration, Instant};
-
-use anyhow::{Context, Result, anyhow};
-use rand::RngExt as _;
-use serde::Serialize;
+use anyhow::Result;
+use serde::{Deserialize, Serialize};
 
 use crate::corpus::Scratch;
 use crate::output::CellResult;
-use crate::random::{Stream, generator};
+use crate::probe::{PAGE_BYTES, ReadProbe, SyncProbe};
 use crate::statistics::median;
 use crate::workload::{Cell, Workload};
 
-const PAGE_BYTES: usize = 4096;
-const WRITTEN_BYTES: usize = 64 << 20;
-/// Much more than a device keeps in its own memory.
-const READ_BYTES: usize = 1 << 30;
-const LENGTH: Duration = Duration::from_secs(1);
+/// From this share of it on, a store is at the limit.
+const AT_THE_LIMIT: f64 = 0.85;
 
 /// What bounds a cell.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) enum Physical {
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Physical {
     /// Durable writes a second: each thread waits for its write, so one sync serves one of each.
     Writes(f64),
     /// Random reads a second of `bytes`, by as many threads as the cell has.
@@ -34,7 +27,7 @@ pub(super) enum Physical {
 
 /// How near ours and the fastest rival came to the bound.
 #[derive(Clone, PartialEq, Debug, Serialize)]
-pub(super) struct Shares {
+pub(crate) struct Shares {
     name: &'static str,
     /// The bound, a second.
     value: f64,
@@ -42,32 +35,30 @@ pub(super) struct Shares {
     rival_share: Option<f64>,
 }
 
-/// Measures the bound of a cell; none if the disk bounds nothing there, or not by itself.
-pub(super) fn measure(cell: &Cell, scratch: &Scratch) -> Result<Option<Physical>> {
-    let value_bytes = cell.scenario.value_bytes();
-    let path = scratch.path("limit");
-    Ok(match cell.workload {
-        Workload::Insert | Workload::UpdateZipf | Workload::Delete => {
-            let each = if cell.workload == Workload::Delete { 0 } else { value_bytes };
-            let bytes = (cell.threads * each).max(1).next_multiple_of(PAGE_BYTES);
-            eprintln!("measuring the disk: writes of {bytes} bytes and a sync");
-            let file = written(&path, WRITTEN_BYTES.max(2 * bytes))?;
-            Some(Physical::Writes(cell.threads as f64 * syncs_per_s(&file, bytes)?))
-        }
-        Workload::GetHitZipf | Workload::GetHitUniform if cell.scenario.is_larger_than_memory() => {
-            let bytes = value_bytes.next_multiple_of(PAGE_BYTES);
-            eprintln!("measuring the disk: random reads of {bytes} bytes");
-            drop(written(&path, READ_BYTES)?);
-            let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(&path)?;
-            Some(Physical::Reads { rate: reads_per_s(&file, bytes, cell.threads)?, bytes })
-        }
-        _ => None,
-    })
-}
-
 impl Physical {
+    /// Measures the bound of a cell; none if the disk bounds nothing there, or not by itself.
+    pub(crate) fn measure(cell: &Cell, scratch: &Scratch) -> Result<Option<Self>> {
+        let value_bytes = cell.scenario.value_bytes();
+        let path = scratch.path("limit");
+        Ok(match cell.workload {
+            Workload::Insert | Workload::UpdateZipf | Workload::Delete => {
+                let each = if cell.workload == Workload::Delete { 0 } else { value_bytes };
+                let syncs = SyncProbe::new(&path, cell.threads * each)?.measure()?;
+                Some(Self::Writes(cell.threads as f64 * syncs.per_s))
+            }
+            Workload::GetHitZipf | Workload::GetHitUniform
+                if cell.scenario.is_larger_than_memory() =>
+            {
+                let bytes = value_bytes.next_multiple_of(PAGE_BYTES);
+                let rate = ReadProbe::new(&path, bytes)?.by_threads(cell.threads)?;
+                Some(Self::Reads { rate, bytes })
+            }
+            _ => None,
+        })
+    }
+
     /// The shares of two stores, from their rounds.
-    pub(super) fn shares(self, ours: &[CellResult], rival: &[CellResult]) -> Option<Shares> {
+    pub(crate) fn shares(self, ours: &[CellResult], rival: &[CellResult]) -> Option<Shares> {
         let (name, value) = match self {
             Self::Writes(rate) => ("durable writes", rate),
             Self::Reads { rate, .. } => ("device reads", rate),
@@ -93,64 +84,25 @@ impl Physical {
 }
 
 impl Shares {
+    /// Whether both came so near that no store could be much faster than the rival.
+    pub(crate) fn are_both_at_the_limit(&self) -> bool {
+        self.ours_share >= AT_THE_LIMIT && self.rival_share >= Some(AT_THE_LIMIT)
+    }
+
+    /// Ours and the rival's, for people.
+    pub(crate) fn percents(&self) -> [String; 2] {
+        let percent = |share: f64| format!("{:.0} %", 100.0 * share);
+        [percent(self.ours_share), self.rival_share.map_or("none".into(), percent)]
+    }
+
     /// A line for people.
     pub(super) fn text(&self) -> String {
-        let percent = |share: f64| format!("{:.0} %", 100.0 * share);
-        let rival = self.rival_share.map_or("none".into(), percent);
-        let ours = percent(self.ours_share);
+        let [ours, rival] = self.percents();
         format!(
             "the disk's limit: {:.0} {} a second; ours {ours}, rival {rival}",
             self.value, self.name
         )
     }
-}
-
-/// A file of random bytes on the disk: what is written again needs no new space.
-fn written(path: &std::path::Path, bytes: usize) -> Result<File> {
-    let context = || format!("write {}", path.display());
-    let file = File::create(path).with_context(context)?;
-    let mut piece = vec![0; 1 << 20];
-    generator(Stream::Verify, 2).fill(&mut piece[..]);
-    for offset in (0..bytes).step_by(piece.len()) {
-        file.write_all_at(&piece, offset as u64).with_context(context)?;
-    }
-    file.sync_all().with_context(context)?;
-    Ok(file)
-}
-
-/// One write after another into a file, each synced.
-fn syncs_per_s(file: &File, bytes: usize) -> Result<f64> {
-    let piece = vec![7; bytes];
-    let places = file.metadata()?.len() / bytes as u64;
-    let (began, mut syncs) = (Instant::now(), 0);
-    while began.elapsed() < LENGTH {
-        file.write_all_at(&piece, syncs % places * bytes as u64)?;
-        file.sync_data()?;
-        syncs += 1;
-    }
-    Ok(syncs as f64 / began.elapsed().as_secs_f64())
-}
-
-/// Random reads of a file that is open without the page cache.
-fn reads_per_s(file: &File, bytes: usize, threads: usize) -> Result<f64> {
-    let places = READ_BYTES / bytes;
-    let read = |thread: usize| -> Result<f64> {
-        let mut buffer = vec![0; bytes + PAGE_BYTES];
-        let start = buffer.as_ptr().align_offset(PAGE_BYTES);
-        let mut random = generator(Stream::Verify, thread);
-        let (began, mut reads) = (Instant::now(), 0);
-        while began.elapsed() < LENGTH {
-            let offset = random.random_range(0..places) * bytes;
-            file.read_exact_at(&mut buffer[start..start + bytes], offset as u64)?;
-            reads += 1;
-        }
-        Ok(f64::from(reads) / began.elapsed().as_secs_f64())
-    };
-    std::thread::scope(|scope| {
-        let threads: Vec<_> =
-            (0..threads).map(|thread| scope.spawn(move || read(thread))).collect();
-        threads.into_iter().map(|one| one.join().map_err(|_| anyhow!("a reader panicked"))?).sum()
-    })
 }
 
 #[cfg(test)]
@@ -168,10 +120,11 @@ mod tests {
     fn the_disk_bounds_writes_and_not_what_is_in_memory() {
         let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("dir");
         let scratch = Scratch::new(dir.path()).expect("scratch");
-        let found = measure(&cell(Scenario::Mem8B, Workload::Delete), &scratch).expect("writes");
-        assert!(matches!(found, Some(Physical::Writes(rate)) if rate > 0.0), "{found:?}");
         let found =
-            measure(&cell(Scenario::Mem1Kb, Workload::GetHitZipf), &scratch).expect("reads");
+            Physical::measure(&cell(Scenario::Mem8B, Workload::Delete), &scratch).expect("writes");
+        assert!(matches!(found, Some(Physical::Writes(rate)) if rate > 0.0), "{found:?}");
+        let found = Physical::measure(&cell(Scenario::Mem1Kb, Workload::GetHitZipf), &scratch)
+            .expect("reads");
         assert_eq!(found, None);
     }
 

@@ -20,6 +20,7 @@ use result::CompareResult;
 
 pub(crate) use comparison::{Compared, Comparison};
 pub(crate) use contestant::{Contestant, NamedChoice};
+pub(crate) use limit::{Physical, Shares};
 pub(crate) use ratio::Ratio;
 
 /// Several stores in one cell, in turn, in one run: medians, and our ratio to the fastest rival.

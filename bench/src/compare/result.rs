@@ -11,6 +11,8 @@ use super::contestant::Contestant;
 use super::limit::Shares;
 use super::ratio::Ratio;
 use crate::output::Report;
+use crate::results::MeasuredStore;
+use crate::runner::LimitReport;
 use crate::workload::{After, name};
 
 /// What the subcommand reports.
@@ -57,6 +59,9 @@ struct StoreResult {
     rounds: Vec<f64>,
     /// Why there are no more rounds.
     failure: Option<String>,
+    /// Larger than memory: the limit, and what the round nearest to the median used.
+    #[serde(flatten)]
+    memory: Option<LimitReport>,
 }
 
 impl CompareResult {
@@ -112,14 +117,11 @@ impl CompareResult {
 
 impl StoreResult {
     fn new(contestant: &Contestant) -> Self {
-        Self {
-            store: contestant.name.clone(),
-            config: contestant.configuration.to_owned(),
-            version: contestant.store.version(),
-            ops_per_s: contestant.speed(),
-            rounds: contestant.rates(),
-            failure: contestant.failure.clone(),
-        }
+        let MeasuredStore {
+            store, config, version, ops_per_s, rounds, failure, median_round, ..
+        } = contestant.measured();
+        let memory = median_round.and_then(|round| round.limit);
+        Self { store, config, version, ops_per_s, rounds, failure, memory }
     }
 }
 
@@ -134,6 +136,9 @@ impl Report for CompareResult {
             let median = store.ops_per_s.map_or("failed".into(), |rate| format!("{rate:.0}"));
             let rounds: Vec<_> = store.rounds.iter().map(|rate| format!("{rate:.0}")).collect();
             text += &format!("{name:24} {median:>12}   {}\n", rounds.join(" "));
+            if let Some(memory) = &store.memory {
+                text += &format!("{:40}{}\n", "", memory.text());
+            }
         }
         if let Some(limit) = &self.limit {
             text += &format!("{}\n", limit.text());

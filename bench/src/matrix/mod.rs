@@ -3,6 +3,7 @@
 //! Invariants: the file has each cell as soon as it is measured; a store that failed is in it as a
 //! failure; data of a group of cells goes when the group is done.
 
+mod demand;
 mod estimate;
 mod others;
 mod wanted;
@@ -18,11 +19,14 @@ use crate::args::{Place, seconds};
 use crate::compare::{Compared, Comparison, Contestant, NamedChoice};
 use crate::corpus::{self, Corpus};
 use crate::output::{self, Report};
-use crate::results::{COMMIT, Environment, MeasuredCell, Origin, OtherResult, Results};
+use crate::results::{
+    COMMIT, Environment, MeasuredCell, MeasuredStore, Origin, OtherResult, Results,
+};
 use crate::runner::{self, Limit, MEMORY_LIMIT_BYTES, SWAP_FILE_BYTES};
 use crate::verdict::Verdict;
 use crate::workload::{After, Cell, Flavour, MIN_RECORDS, Scenario, Touch, Workload, name};
 
+use demand::Demand;
 use estimate::Estimate;
 use wanted::Wanted;
 
@@ -124,10 +128,9 @@ pub(crate) fn run(arguments: &MatrixArguments) -> Result<bool> {
         arguments.out.display()
     );
     results.after = after;
-    let mut measured = 0;
-    for path in &arguments.merge {
-        measured += results.merge(Results::read(path)?);
-    }
+    let foreign = arguments.merge.iter().map(|path| Results::read(path));
+    let foreign = foreign.collect::<Result<Vec<_>>>()?;
+    let measured = foreign.iter().map(|one| results.merge(one.clone())).sum();
     results.write(&arguments.out)?;
     let dir = corpus::open_directory(&arguments.place.dir)?;
     let environment = results.position_of(Environment::of(&dir));
@@ -143,6 +146,11 @@ pub(crate) fn run(arguments: &MatrixArguments) -> Result<bool> {
         problems: Vec::new(),
     };
     run.cells()?;
+    // Once more: a cell that was measured has taken the place of what was merged into it.
+    for one in foreign {
+        run.results.merge(one);
+    }
+    run.results.write(&arguments.out)?;
     if arguments.is_everything() {
         run.others()?;
     }
@@ -234,8 +242,21 @@ impl Run<'_> {
         let stores: Vec<_> = self.contestants.iter().map(Contestant::measured).collect();
         let mut groups = self.arguments.wanted().groups();
         for group in &mut groups {
-            let anew = self.arguments.anew;
-            group.retain(|cell| !wanted::is_there(&self.results, cell, &stores, anew));
+            group.retain(|cell| {
+                let limit = self.arguments.limit(cell, &self.dir);
+                let demand = Demand {
+                    cell,
+                    stores: &stores,
+                    rounds: self.arguments.rounds() as usize,
+                    memory_limit_bytes: limit.map(|limit| limit.memory_bytes),
+                    anew: self.arguments.anew,
+                };
+                let found = demand.find(&self.results);
+                if found.is_some_and(|found| !found.stores.iter().all(MeasuredStore::is_sound)) {
+                    self.problems.push(format!("{} (--anew measures it again)", title(cell)));
+                }
+                found.is_none()
+            });
         }
         let total: usize = groups.iter().map(Vec::len).sum();
         let (began, mut estimate, mut done) = (Instant::now(), Estimate::default(), 0);
@@ -286,7 +307,7 @@ impl Run<'_> {
         };
         let command = comparison.command(&self.contestants);
         let compared = comparison.run(self.contestants.clone())?;
-        let Compared { cell, contestants, is_sound, .. } = &compared;
+        let Compared { cell, contestants, physical, is_sound } = &compared;
         let first = contestants.first().and_then(|one| one.failure.as_ref());
         ensure!(
             contestants.iter().any(|one| one.failure.is_none()),
@@ -301,6 +322,7 @@ impl Run<'_> {
             records: cell.records,
             seconds: cell.seconds,
             stores: contestants.iter().map(Contestant::measured).collect(),
+            disk_limit: *physical,
             origin: Origin::now(command, self.environment),
         };
         if !is_sound {

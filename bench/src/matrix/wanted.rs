@@ -5,8 +5,7 @@
 
 use clap::ValueEnum;
 
-use crate::results::{COMMIT, MeasuredStore, Results};
-use crate::workload::{Cell, Flavour, Scenario, Touch, Workload, name};
+use crate::workload::{Cell, Flavour, Scenario, Touch, Workload};
 
 /// What to measure; an empty list means all there are.
 #[derive(Clone, Debug)]
@@ -71,35 +70,9 @@ fn all_or<T: ValueEnum + Clone>(wanted: &[T]) -> Vec<T> {
     if wanted.is_empty() { T::value_variants().to_vec() } else { wanted.to_vec() }
 }
 
-/// Whether the results have the cell, with as many records and every one of the stores in its
-/// version; `anew`: and of the commit that this program is, and none has failed.
-pub(super) fn is_there(
-    results: &Results,
-    cell: &Cell,
-    stores: &[MeasuredStore],
-    anew: bool,
-) -> bool {
-    let key = (name(cell.flavour), name(cell.scenario), name(cell.workload), cell.threads);
-    let key = (key.0.as_str(), key.1.as_str(), key.2.as_str(), key.3);
-    results.cells.iter().any(|known| {
-        let has = |wanted: &MeasuredStore| {
-            let mut found = known.stores.iter().filter(|one| !anew || one.failure.is_none());
-            found.any(|one| {
-                (&one.store, &one.config, &one.version)
-                    == (&wanted.store, &wanted.config, &wanted.version)
-            })
-        };
-        known.key() == key
-            && known.records == cell.records
-            && stores.iter().all(has)
-            && (!anew || known.origin.commit == COMMIT)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::results::MeasuredCell;
 
     fn everything() -> Wanted {
         Wanted {
@@ -137,40 +110,5 @@ mod tests {
         };
         assert_eq!(find(Scenario::Mem8B, Workload::Insert), Some((1_000_000, 2.0)));
         assert_eq!(find(Scenario::Ltm64Kb, Workload::YcsbE), Some((32_760, 10.0)));
-    }
-
-    #[test]
-    fn a_cell_is_there_if_all_of_it_is() {
-        let cell = everything().groups()[0][0];
-        let mut results = Results::empty();
-        let store = |name: &str| MeasuredStore { store: name.into(), ..MeasuredStore::default() };
-        let ours = [store("vmemkv")];
-        assert!(!is_there(&results, &cell, &ours, false));
-        let mut known = MeasuredCell {
-            scenario: name(cell.scenario),
-            workload: name(cell.workload),
-            flavour: name(cell.flavour),
-            threads: cell.threads,
-            records: cell.records,
-            ..MeasuredCell::default()
-        };
-        known.stores.push(store("vmemkv"));
-        known.stores.push(MeasuredStore { failure: Some("disk full".into()), ..store("rocksdb") });
-        known.origin.commit = "another".into();
-        results.put(known.clone());
-        assert!(is_there(&results, &cell, &ours, false));
-        assert!(!is_there(&results, &cell, &ours, true), "of another commit");
-        let more = [store("vmemkv"), store("lmdb")];
-        assert!(!is_there(&results, &cell, &more, false), "a store is missing");
-        assert!(is_there(&results, &cell, &[store("rocksdb")], false), "a failure is a result");
-        known.origin.commit = COMMIT.into();
-        results.put(known.clone());
-        assert!(is_there(&results, &cell, &ours, true));
-        assert!(!is_there(&results, &cell, &[store("rocksdb")], true), "it has failed");
-        let newer = [MeasuredStore { version: "2".into(), ..store("vmemkv") }];
-        assert!(!is_there(&results, &cell, &newer, false), "of another version");
-        known.records += 1;
-        results.put(known);
-        assert!(!is_there(&results, &cell, &ours, false), "of another corpus");
     }
 }

@@ -3,6 +3,7 @@
 //! Invariants: the page asks nothing of any network; a loss, and what was not measured, are as
 //! plain as a win; of the README nothing changes outside its markers.
 
+mod goals;
 mod page;
 mod readme;
 
@@ -31,6 +32,9 @@ pub(crate) struct ReportArguments {
     /// `<!-- matrix:end -->`
     #[arg(long, value_name = "FILE")]
     readme: Option<PathBuf>,
+    /// Also write a page in markdown: each cell beside its goal, and the counters of those that fall short
+    #[arg(long, value_name = "FILE")]
+    goals: Option<PathBuf>,
 }
 
 /// Runs the subcommand.
@@ -43,6 +47,9 @@ pub(crate) fn run(arguments: &ReportArguments) -> Result<bool> {
         let text = readme::with_tables(&text, &results, &verdict)
             .with_context(|| format!("{} has no place for the tables", path.display()))?;
         write(path, &text)?;
+    }
+    if let Some(path) = &arguments.goals {
+        write(path, &goals::page(&results, &verdict))?;
     }
     write(&arguments.out, &page)?;
     let text = format!("{}\nthe page is {}\n", verdict.summary(), arguments.out.display());
@@ -69,10 +76,12 @@ mod tests {
             results: path("results.json"),
             out: path("report.html"),
             readme: Some(path("README.md")),
+            goals: Some(path("goals.md")),
         };
         assert!(run(&arguments).expect("report"));
         let page = fs::read_to_string(path("report.html")).expect("page");
         assert!(page.starts_with("<!doctype html>"));
+        assert!(fs::read_to_string(path("goals.md")).expect("goals").starts_with("# The engine"));
         assert!(fs::read_to_string(path("README.md")).expect("readme").contains("not measured"));
 
         fs::write(path("README.md"), "no markers").expect("readme");

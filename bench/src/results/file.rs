@@ -114,6 +114,15 @@ impl Results {
                 self.cells.push(cell);
                 continue;
             };
+            if known.records != cell.records {
+                let (flavour, scenario, workload, threads) = cell.key();
+                eprintln!(
+                    "vmemkv-bench: not taken over: {flavour} {scenario} {workload}, {threads} threads, has {} \
+                     records instead of {}",
+                    cell.records, known.records
+                );
+                continue;
+            }
             for store in cell.stores {
                 let same = |one: &super::MeasuredStore| {
                     (&one.store, &one.config) == (&store.store, &store.config)

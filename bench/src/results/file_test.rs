@@ -77,6 +77,9 @@ fn foreign_rows_join_the_cells_and_replace_nothing() {
     theirs.position_of(machine("b"));
     theirs.put(cell("insert", &[("vmemkv", 9.0), ("leanstore", 1.0)]));
     theirs.put(cell("delete", &[("leanstore", 1.0)]));
+    let mut smaller = theirs.clone();
+    smaller.cells = vec![MeasuredCell { records: 5, ..cell("insert", &[("hare", 99.0)]) }];
+    assert_eq!(ours.merge(smaller), 0, "of another corpus");
     assert_eq!(ours.merge(theirs), 2);
     assert_eq!(ours.environments.len(), 2);
     let rates: Vec<_> = ours.cells[0].stores.iter().map(|store| store.ops_per_s).collect();

@@ -10,6 +10,7 @@ mod origin;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::compare::Physical;
 use crate::output::CellResult;
 
 pub(crate) use environment::Environment;
@@ -53,6 +54,9 @@ pub(crate) struct MeasuredCell {
     pub(crate) seconds: f64,
     /// In the order in which they were measured.
     pub(crate) stores: Vec<MeasuredStore>,
+    /// What the disk could do at most, if that bounds the cell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) disk_limit: Option<Physical>,
     /// Where it comes from.
     #[serde(flatten)]
     pub(crate) origin: Origin,
@@ -101,6 +105,11 @@ impl MeasuredCell {
 }
 
 impl MeasuredStore {
+    /// Whether it was measured to the end, and held what it should.
+    pub(crate) fn is_sound(&self) -> bool {
+        self.failure.is_none() && self.verified
+    }
+
     /// Whether it is ours, in any variant.
     pub(crate) fn is_ours(&self) -> bool {
         self.store == "vmemkv"

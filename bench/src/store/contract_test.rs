@@ -95,3 +95,19 @@ fn scans_are_in_order_and_end_at_their_limit() {
         store.close().expect("close");
     });
 }
+
+#[test]
+fn a_defragment_keeps_what_is_there() {
+    let pair = |i: u32| (format!("key{:04}", i * 617 % 1009).into_bytes(), vec![i as u8; 300]);
+    each(|store, reopen| {
+        store.load((0..1009).map(pair).collect()).expect("load");
+        store.unload((0..500).map(|i| pair(i).0).collect()).expect("unload");
+        store.settle().expect("settle");
+        store.defragment().expect("defragment");
+        let store = reopen();
+        for (i, (key, value)) in (0..1009).map(pair).enumerate() {
+            assert_eq!(get(store.as_ref(), &key), (i >= 500).then_some(value), "{i}");
+        }
+        store.close().expect("close");
+    });
+}

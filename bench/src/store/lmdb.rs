@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use heed::types::Bytes;
-use heed::{Database, Env, EnvFlags, EnvOpenOptions, FlagSetMode, RwTxn};
+use heed::{CompactionOption, Database, Env, EnvFlags, EnvOpenOptions, FlagSetMode, RwTxn};
 
 use super::rival::Configuration;
 use super::{Pair, Store};
@@ -145,17 +145,12 @@ impl Store for Lmdb {
         Ok(self.table.len(&transaction)?)
     }
 
-    fn reorganize(&self) -> Result<()> {
-        Ok(())
-    }
-
-    fn checkpoint(&self) -> Result<()> {
-        Ok(())
-    }
-
-    /// Pages are where they were first written: only a copy by `mdb_copy -c` puts them in order.
-    fn defragment(&self) -> Result<()> {
-        Ok(())
+    /// Pages stay where they were first written: only a copy, as by `mdb_copy -c`, has them in order.
+    fn defragment(self: Box<Self>) -> Result<()> {
+        let (data, copy) = (self.env.path().join("data.mdb"), self.env.path().join("copy.mdb"));
+        self.env.copy_to_path(&copy, CompactionOption::Enabled)?.sync_all()?;
+        self.close()?;
+        Ok(std::fs::rename(copy, data)?)
     }
 
     fn close(self: Box<Self>) -> Result<()> {

@@ -124,15 +124,7 @@ impl Store for MemoryStore {
         Ok(self.map.lock().expect("map").len() as u64)
     }
 
-    fn reorganize(&self) -> Result<()> {
-        Ok(())
-    }
-
-    fn checkpoint(&self) -> Result<()> {
-        Ok(())
-    }
-
-    fn defragment(&self) -> Result<()> {
+    fn defragment(self: Box<Self>) -> Result<()> {
         Ok(())
     }
 

@@ -18,18 +18,28 @@ mod vmemkv;
 use anyhow::Result;
 
 pub(crate) use name::{StoreChoice, StoreName};
+pub(crate) use vmemkv::Variant;
+#[cfg(test)]
+pub(crate) use vmemkv::VmemkvStore;
 
-/// How many background jobs a store has done.
+/// Background jobs of one kind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Done {
+    pub(crate) count: u64,
+    /// Of all of them.
+    pub(crate) time_us: u64,
+}
+
+/// The background jobs that a store has done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct JobsDone {
     /// Merges of recent keys.
-    pub(crate) reorganizes: u64,
+    pub(crate) reorganizes: Done,
     /// Checkpoints.
-    pub(crate) checkpoints: u64,
+    pub(crate) checkpoints: Done,
     /// Splits of shards.
-    pub(crate) splits: u64,
+    pub(crate) splits: Done,
 }
-pub(crate) use vmemkv::Variant;
 
 /// A key and its value.
 pub(crate) type Pair = (Vec<u8>, Vec<u8>);
@@ -64,16 +74,22 @@ pub(crate) trait Store: Sync {
     -> Result<usize>;
     /// The exact number of keys.
     fn count(&self) -> Result<u64>;
-    /// Forces the store to reorganize; nothing for a store that has no such thing.
-    fn reorganize(&self) -> Result<()>;
-    /// Forces a checkpoint; nothing for a store that has no such thing.
-    fn checkpoint(&self) -> Result<()>;
-    /// Background jobs since it was opened; none of a store that does not say.
-    fn jobs_done(&self) -> JobsDone {
-        JobsDone::default()
+    /// Its background jobs; none of a store that has no such jobs to be forced.
+    fn jobs(&self) -> Option<&dyn Jobs> {
+        None
     }
-    /// Puts together what is scanned together, durably; nothing for a store that cannot.
-    fn defragment(&self) -> Result<()>;
+    /// Puts together what is scanned together, durably, and closes the store.
+    fn defragment(self: Box<Self>) -> Result<()>;
     /// Closes the store in order.
     fn close(self: Box<Self>) -> Result<()>;
+}
+
+/// The background jobs of a store.
+pub(crate) trait Jobs {
+    /// Merges the recent keys into the sorted ones.
+    fn reorganize(&self) -> Result<()>;
+    /// Makes all durable and drops the log.
+    fn checkpoint(&self) -> Result<()>;
+    /// Those since the store was opened.
+    fn done(&self) -> JobsDone;
 }

@@ -69,7 +69,7 @@ impl StoreName {
     /// Opens the store in `dir`, which it makes if need be.
     pub(crate) fn open(self, dir: &Path) -> Result<Box<dyn Store>> {
         match self {
-            Self::Vmemkv(variant) => Ok(Box::new(VmemkvStore::open(dir, variant)?)),
+            Self::Vmemkv(variant) => Ok(Box::new(VmemkvStore::open(dir, variant.options())?)),
             Self::Rival(rival) => rival.open(dir),
         }
     }

@@ -12,7 +12,7 @@ use vmemkv_engine::{
     Options, ReadPolicy, ScanOptions, Written,
 };
 
-use super::{JobsDone, Pair, Store};
+use super::{Done, Jobs, JobsDone, Pair, Store};
 
 /// Bytes of keys and values of one batch of the load.
 const LOAD_BATCH_BYTES: usize = 1 << 20;
@@ -48,7 +48,8 @@ impl Variant {
         }
     }
 
-    fn options(self) -> Options {
+    /// Those of the engine.
+    pub(super) fn options(self) -> Options {
         match self {
             Self::Baseline => Options { bloom: false, inline: false, ..Options::default() },
             Self::Bloom => Options { inline: false, ..Options::default() },
@@ -83,8 +84,8 @@ pub(crate) struct VmemkvStore {
 
 impl VmemkvStore {
     /// Opens `dir`.
-    pub(crate) fn open(dir: &Path, variant: Variant) -> Result<Self> {
-        let engine = Engine::open(dir, variant.options())?;
+    pub(crate) fn open(dir: &Path, options: Options) -> Result<Self> {
+        let engine = Engine::open(dir, options)?;
         Ok(Self { engine, loaded: Mutex::new(Lsn(0)) })
     }
 
@@ -192,25 +193,11 @@ impl Store for VmemkvStore {
         crate::bulk::count(&self.engine)
     }
 
-    fn reorganize(&self) -> Result<()> {
-        Ok(self.engine.reorganize(None)?)
+    fn jobs(&self) -> Option<&dyn Jobs> {
+        Some(&self.engine)
     }
 
-    fn checkpoint(&self) -> Result<()> {
-        self.engine.checkpoint()?;
-        Ok(())
-    }
-
-    fn jobs_done(&self) -> JobsDone {
-        let counters = self.engine.stats().counters;
-        JobsDone {
-            reorganizes: counters.reorganizes,
-            checkpoints: counters.checkpoints,
-            splits: counters.shard_splits,
-        }
-    }
-
-    fn defragment(&self) -> Result<()> {
+    fn defragment(self: Box<Self>) -> Result<()> {
         let (all, go_on) = (DefragmentOptions::default(), |_| Continue::Yes);
         loop {
             let ordered = self.engine.put_in_order(&all, &go_on)?;
@@ -220,13 +207,33 @@ impl Store for VmemkvStore {
             }
             // What was dead held up the rest.
             if !ordered.short_of_space || ordered.records_moved == 0 {
-                return Ok(());
+                return self.close();
             }
         }
     }
 
     fn close(self: Box<Self>) -> Result<()> {
         Ok(self.engine.close()?)
+    }
+}
+
+impl Jobs for Engine {
+    fn reorganize(&self) -> Result<()> {
+        Ok(Engine::reorganize(self, None)?)
+    }
+
+    fn checkpoint(&self) -> Result<()> {
+        Engine::checkpoint(self)?;
+        Ok(())
+    }
+
+    fn done(&self) -> JobsDone {
+        let counters = self.stats().counters;
+        JobsDone {
+            reorganizes: Done { count: counters.reorganizes, time_us: counters.reorganize_us },
+            checkpoints: Done { count: counters.checkpoints, time_us: counters.checkpoint_us },
+            splits: Done { count: counters.shard_splits, time_us: counters.shard_changes_us },
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use anyhow::{Context, Result};
 use crate::cell_task::CellTask;
 use crate::output::CellResult;
 use crate::runner::{self, Limit, Measured};
-use crate::system::Device;
+use crate::system::{Device, DeviceReads};
 use crate::task::Task;
 
 pub(crate) use clock::Clock;
@@ -33,7 +33,7 @@ pub(crate) struct Player {
     uses_device: bool,
     stopped_at: Instant,
     /// The device counts the reads of all processes: these were in its own turns.
-    device_reads: Option<u64>,
+    device_reads: Option<DeviceReads>,
     result: Option<CellResult>,
 }
 
@@ -70,7 +70,7 @@ impl Player {
         }
         self.stop()?;
         if let Some((now, before)) = self.device.reads().zip(reads_before) {
-            *self.device_reads.get_or_insert(0) += now.saturating_sub(before);
+            self.device_reads.get_or_insert_default().add(before, now);
         }
         Ok(())
     }
@@ -93,8 +93,9 @@ impl Player {
         let limit = self.process.lift_limit()?;
         self.process.let_go_on()?;
         self.process.resume()?;
-        let device_reads = self.device_reads.unwrap_or(result.device_reads);
-        Ok((self.process, CellResult { limit, device_reads, ..result }))
+        let device_reads = self.device_reads.map_or(result.device_reads, |reads| reads.count);
+        let reads_in_flight = self.device_reads.map(|reads| reads.in_flight(result.seconds));
+        Ok((self.process, CellResult { limit, device_reads, reads_in_flight, ..result }))
     }
 }
 

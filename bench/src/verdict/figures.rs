@@ -12,11 +12,11 @@ const GAIN: f64 = 1.05;
 
 /// A store that counts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Figures<'a> {
+pub(crate) struct Figures<'a> {
     /// The store.
-    pub(super) store: &'a MeasuredStore,
+    pub(crate) store: &'a MeasuredStore,
     /// Operations a second, the median.
-    pub(super) rate: f64,
+    pub(crate) rate: f64,
 }
 
 /// How much faster one store is than another.
@@ -38,8 +38,7 @@ impl Odds {
 impl<'a> Figures<'a> {
     /// Of a store, if it counts.
     pub(super) fn of(store: &'a MeasuredStore) -> Option<Self> {
-        let counts = store.failure.is_none() && store.verified;
-        let rate = store.ops_per_s.filter(|&rate| counts && rate > 0.0)?;
+        let rate = store.ops_per_s.filter(|&rate| store.is_sound() && rate > 0.0)?;
         Some(Self { store, rate })
     }
 

@@ -7,17 +7,19 @@
 mod badge;
 mod cell;
 mod figures;
+mod goal;
 mod legend;
 mod reasons;
 mod table;
 #[cfg(test)]
-mod test_cells;
+pub(crate) mod test_cells;
 
 use serde::Serialize;
 
 use crate::results::Results;
 
 pub(crate) use cell::CellVerdict;
+pub(crate) use goal::Standing;
 pub(crate) use legend::legend;
 pub(crate) use table::rival_title;
 
@@ -38,8 +40,9 @@ impl Verdict {
         Self { cells: cells.collect() }
     }
 
-    /// The cells that a rival won, and those where a store of ours failed or was not verified.
+    /// The cells that a rival won, and those where any store failed or was not verified: a win without the
+    /// fastest rival is none.
     pub(crate) fn losses(&self) -> Vec<&CellVerdict> {
-        self.cells.iter().filter(|cell| cell.badge.is_loss() || !cell.is_sound).collect()
+        self.cells.iter().filter(|cell| cell.badge.is_loss() || !cell.problems.is_empty()).collect()
     }
 }

@@ -33,6 +33,16 @@ impl Verdict {
     /// A table in markdown of one flavour and number of threads: a row for each workload, a column
     /// for each scenario.
     pub(crate) fn markdown(&self, flavour: &str, threads: usize) -> String {
+        self.markdown_of(flavour, threads, CellVerdict::brief)
+    }
+
+    /// The same with what `entry` makes of each cell.
+    pub(crate) fn markdown_of(
+        &self,
+        flavour: &str,
+        threads: usize,
+        entry: impl Fn(&CellVerdict) -> String,
+    ) -> String {
         let scenarios = Scenario::value_variants();
         let row = |entries: Vec<String>| format!("| {} |\n", entries.join(" | "));
         let titles = scenarios.iter().map(|&scenario| scenario_title(scenario).to_owned());
@@ -41,7 +51,7 @@ impl Verdict {
         for &workload in Workload::value_variants() {
             let entries = scenarios.iter().map(|&scenario| {
                 let place = (flavour, name(scenario), name(workload), threads);
-                self.find(&place).map_or_else(|| "not measured".into(), CellVerdict::brief)
+                self.find(&place).map_or_else(|| "not measured".into(), &entry)
             });
             let title = workload_title(workload).to_owned();
             text += &row(std::iter::once(title).chain(entries).collect());
@@ -67,7 +77,8 @@ impl CellVerdict {
         match (self.ratio, &self.rival) {
             (Some(ratio), Some(rival)) => {
                 let places = if ratio < 2.0 { 2 } else { 1 };
-                format!("{mark} **{ratio:.places$}x** {}", rival_title(rival))
+                let failed = if self.problems.is_empty() { "" } else { " (a store failed)" };
+                format!("{mark} **{ratio:.places$}x** {}{failed}", rival_title(rival))
             }
             _ => mark.to_owned(),
         }
@@ -166,6 +177,16 @@ mod tests {
                 "seed 8b-mem delete, 2 threads: \u{2705} WIN 2.00x vs lmdb:seed; vmemkv:bf: killed",
             ]
         );
+    }
+
+    #[test]
+    fn a_win_over_those_who_are_left_says_who_failed() {
+        let stores = [("vmemkv:inline", 100.0), ("rocksdb:seed", 200.0), ("lmdb:seed", 50.0)];
+        let mut cell = steady("8b-mem insert", &stores);
+        cell.stores[1].failure = Some("killed".into());
+        let verdict = Verdict::of(&Results { cells: vec![cell], ..Results::empty() });
+        assert!(verdict.summary().ends_with("2.00x vs lmdb:seed; rocksdb:seed: killed"));
+        assert!(verdict.markdown("seed", 2).contains("LMDB (a store failed) |"));
     }
 
     #[test]

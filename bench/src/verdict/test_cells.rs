@@ -1,4 +1,4 @@
-//! Cells to judge, for the tests of this module.
+//! Cells to judge, for the tests of verdict and report.
 
 use crate::output::CellResult;
 use crate::output::tests::example;
@@ -43,7 +43,7 @@ pub(super) fn cell(place: &str, stores: Vec<MeasuredStore>) -> MeasuredCell {
 }
 
 /// The same with stores that were as fast in each of three rounds.
-pub(super) fn steady(place: &str, stores: &[(&str, f64)]) -> MeasuredCell {
+pub(crate) fn steady(place: &str, stores: &[(&str, f64)]) -> MeasuredCell {
     let stores = stores.iter().map(|&(name, rate)| store(name, &[rate; 3]));
     cell(place, stores.collect())
 }

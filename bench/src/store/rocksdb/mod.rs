@@ -117,6 +117,11 @@ impl RocksDb {
         }
     }
 
+    fn compact(&self) {
+        // SAFETY: the database is there; a range without start and end is all keys.
+        unsafe { ffi::rocksdb_compact_range(self.database, ptr::null(), 0, ptr::null(), 0) };
+    }
+
     /// Takes the log to its usual length and ends it, with no trace in the data.
     fn use_up_log(&self) -> Result<()> {
         const KEY: &[u8] = b"~";
@@ -185,7 +190,10 @@ impl Store for RocksDb {
     fn settle(&self) -> Result<()> {
         self.flush()?;
         // The seeds' harness leaves its corpus as the load left it.
-        if self.configuration == Configuration::Tuned { self.defragment() } else { Ok(()) }
+        if self.configuration == Configuration::Tuned {
+            self.compact();
+        }
+        Ok(())
     }
 
     /// Only logs of the same process are used again, from its third one on.
@@ -259,17 +267,8 @@ impl Store for RocksDb {
         Ok(keys)
     }
 
-    fn reorganize(&self) -> Result<()> {
-        Ok(())
-    }
-
-    fn checkpoint(&self) -> Result<()> {
-        Ok(())
-    }
-
-    fn defragment(&self) -> Result<()> {
-        // SAFETY: the database is there; a range without start and end is all keys.
-        unsafe { ffi::rocksdb_compact_range(self.database, ptr::null(), 0, ptr::null(), 0) };
+    fn defragment(self: Box<Self>) -> Result<()> {
+        self.compact();
         Ok(())
     }
 

@@ -1,0 +1,40 @@
+//! Reads from the disk by few threads: how busy batches and scans keep the device, beside fio.
+
+use anyhow::Result;
+
+use super::rounds::Form;
+use super::{BATCH, Figure, Rounds};
+use crate::probe::{PAGE_BYTES, ReadProbe};
+use crate::runner::{Limit, MEMORY_LIMIT_BYTES, SWAP_FILE_BYTES};
+use crate::workload::{Cell, Flavour, Scenario, Workload};
+
+/// Too few to keep a device busy by waiting for one read each.
+const THREADS: usize = 2;
+/// Reads that are to be under way, and the share of fio's rate at that depth.
+const DEPTH: usize = 16;
+const SHARE_OF_FIO: f64 = 0.7;
+
+pub(super) fn measure(rounds: &Rounds<'_>) -> Result<Vec<Figure>> {
+    let disk = ReadProbe::new(&rounds.scratch.path("reads"), PAGE_BYTES)?;
+    let (memory_bytes, swap_bytes) = (MEMORY_LIMIT_BYTES, SWAP_FILE_BYTES);
+    let limit = Limit { memory_bytes, swap_bytes, dir: rounds.dir.to_owned() };
+    let gets = rounds.cell(Scenario::Ltm1Kb, Workload::GetHitUniform);
+    // Of keys that came in random order: each value is a read of its own.
+    let scans = Cell { workload: Workload::ScanUniform, flavour: Flavour::Field, ..gets };
+    let mut figures = Vec::new();
+    for (title, cell, batch) in [("1kb-ltm batch get", gets, BATCH), ("1kb-ltm scan", scans, 1)] {
+        eprintln!("{title}");
+        let forms = [Form { threads: THREADS, batch }];
+        let (windows, fio) = rounds.measure(cell, &forms, Some(&limit), || disk.by_fio(DEPTH))?;
+        let reads = windows[0].median(|window| window.device_reads as f64 / window.seconds);
+        let in_flight = windows[0].median(|window| window.reads_in_flight.unwrap_or(f64::NAN));
+        figures.extend([
+            Figure::new(format!("{title}: device reads a second"), reads),
+            Figure::new(format!("{title}: share of fio at depth {DEPTH}"), reads / fio)
+                .at_least(SHARE_OF_FIO),
+            Figure::new(format!("{title}: reads under way, on average"), in_flight)
+                .at_least(DEPTH as f64),
+        ]);
+    }
+    Ok(figures)
+}
