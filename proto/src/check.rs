@@ -89,11 +89,16 @@ pub fn unimplemented(feature: &str) -> ApiError {
 
 /// A server may look at each route for each key, and no key needs more than one.
 fn check_routes(routes: &[v1::RouteHint]) -> Result<(), ApiError> {
-    at_most("routes", routes.len(), MAX_BATCH_OPERATIONS, "in one frame")
+    check_count("routes", routes.len())
+}
+
+/// Refuses more of something than a frame may have.
+pub(crate) fn check_count(field: &str, count: usize) -> Result<(), ApiError> {
+    at_most(field, count, MAX_BATCH_OPERATIONS, "in one frame")
 }
 
 fn check_batch(field: &str, count: usize, bytes: usize) -> Result<(), ApiError> {
-    at_most(field, count, MAX_BATCH_OPERATIONS, "in one frame")?;
+    check_count(field, count)?;
     if count > 1 {
         let unit = "bytes in one frame of several";
         at_most(field, bytes, MAX_BATCH_BYTES, unit)?;

@@ -7,6 +7,7 @@
 
 pub mod backoff;
 pub mod check;
+mod codec;
 pub mod convert;
 pub mod limits;
 mod methods;
