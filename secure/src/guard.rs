@@ -15,6 +15,8 @@ use tonic::codegen::http::{Extensions, Request, Response};
 use tonic::transport::server::TcpConnectInfo;
 use tower::{Layer, Service};
 
+use crate::prompt::Prompt;
+
 /// What anybody may call who is let in.
 const OPEN: [&str; 3] = ["/vmemkv.v1.Kv/", "/vmemkv.v1.Router/", "/grpc."];
 
@@ -35,7 +37,7 @@ impl Caller {
     }
 }
 
-/// Refuses what needs a certificate to those who have shown none.
+/// Refuses what needs a certificate to those who have shown none, and requests that do not arrive in time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Guard;
 
@@ -51,9 +53,9 @@ impl<S> Layer<S> for Guard {
     }
 }
 
-impl<S, B> Service<Request<B>> for Guarded<S>
+impl<S> Service<Request<Body>> for Guarded<S>
 where
-    S: Service<Request<B>, Response = Response<Body>>,
+    S: Service<Request<Body>, Response = Response<Body>>,
 {
     type Response = Response<Body>;
     type Error = S::Error;
@@ -63,13 +65,13 @@ where
         self.0.poll_ready(cx)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
         let path = request.uri().path();
         let is_open = OPEN.iter().any(|open| path.starts_with(open));
         let caller = request.extensions().get::<Caller>();
         // Without a connection of ours there is nobody to tell apart.
         if is_open || caller.is_none_or(|caller| caller.trusted.load(Ordering::Relaxed)) {
-            return Either::Left(self.0.call(request));
+            return Either::Left(self.0.call(Prompt::bound(request)));
         }
         let refusal = Status::unauthenticated("this needs a certificate that the service trusts");
         Either::Right(ready(Ok(refusal.into_http())))

@@ -29,6 +29,7 @@ mod pace;
 #[cfg(feature = "tokens")]
 mod pages;
 mod places;
+mod prompt;
 mod quiet;
 mod reread;
 #[cfg(feature = "tokens")]

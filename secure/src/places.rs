@@ -3,36 +3,66 @@
 //! Why: a storage engine that cannot open a file takes no more writes, so nobody who merely connects may
 //! take all that a process can have open.
 //!
-//! Invariant: a connection keeps its place as long as it lives; all ports of a process share the places.
+//! Invariants: a connection keeps its place as long as it lives; each [`Door`] has places of its own, so who holds
+//! all of the HTTP port, which asks for no certificate, keeps out neither clients nor peers.
 
-use std::sync::{Arc, Once, OnceLock};
+use std::sync::{Arc, LazyLock, Once};
 
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Of the files that a process may have open, a quarter may be connections.
-const SHARE: u64 = 4;
-/// Where the system sets no limit.
-const MOST: u64 = 1 << 18;
+use crate::wire::Door;
 
-/// A place, if one is free.
-pub(crate) fn take() -> Option<OwnedSemaphorePermit> {
-    static PLACES: OnceLock<Arc<Semaphore>> = OnceLock::new();
-    static SAID: Once = Once::new();
-    let places = PLACES.get_or_init(|| Arc::new(Semaphore::new(count())));
-    let place = Arc::clone(places).try_acquire_owned().ok();
-    if place.is_none() {
-        SAID.call_once(|| {
-            let connections = count();
-            tracing::warn!(connections, "all connections are taken: others are refused meanwhile");
-        });
-    }
-    place
+/// Where the system sets no limit of open files, or a higher one.
+const MOST_FILES: u64 = 1 << 20;
+
+/// Those of all ports of the process.
+pub(crate) static OF_PROCESS: LazyLock<Places> =
+    LazyLock::new(|| Places::new(getrlimit(Resource::Nofile).current.unwrap_or(MOST_FILES)));
+
+/// The places of each door.
+pub(crate) struct Places {
+    clients: Pool,
+    peers: Pool,
+    http: Pool,
 }
 
-fn count() -> usize {
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(MOST * SHARE);
-    usize::try_from((files / SHARE).min(MOST)).unwrap_or(1)
+struct Pool {
+    free: Arc<Semaphore>,
+    count: usize,
+    said_full: Once,
+}
+
+impl Places {
+    /// For a process that may have so many files open: a quarter for clients, a 32nd for each other door.
+    fn new(files: u64) -> Self {
+        let pool = |share: u64| {
+            let count = usize::try_from(files.min(MOST_FILES) / share).unwrap_or(1).max(1);
+            Pool { free: Arc::new(Semaphore::new(count)), count, said_full: Once::new() }
+        };
+        Self { clients: pool(4), peers: pool(32), http: pool(32) }
+    }
+
+    /// A place, if one is free.
+    pub(crate) fn take(&self, door: Door) -> Option<OwnedSemaphorePermit> {
+        let pool = match door {
+            Door::Clients => &self.clients,
+            Door::Peers => &self.peers,
+            Door::Http => &self.http,
+        };
+        let place = Arc::clone(&pool.free).try_acquire_owned().ok();
+        if place.is_none() {
+            pool.said_full.call_once(|| {
+                let connections = pool.count;
+                tracing::warn!(
+                    ?door,
+                    connections,
+                    "all connections are taken: others are refused meanwhile"
+                );
+            });
+        }
+        place
+    }
 }
 
 #[cfg(test)]
@@ -40,13 +70,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_given_back() {
-        let all = count();
-        assert!(all > 0 && (all as u64) < getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX));
-        // Others take some at the same time.
-        let held: Vec<_> = std::iter::from_fn(take).take(all + 1).collect();
-        assert!(held.len() <= all);
+    fn a_full_door_keeps_nobody_from_another_and_places_are_given_back() {
+        let places = Places::new(1024);
+        let fill = |door| std::iter::from_fn(|| places.take(door)).collect::<Vec<_>>();
+        let held = [Door::Http, Door::Clients, Door::Peers].map(fill);
+        assert_eq!(held.each_ref().map(Vec::len), [32, 256, 32]);
         drop(held);
-        assert!(take().is_some());
+        assert_eq!(fill(Door::Http).len(), 32);
     }
 }

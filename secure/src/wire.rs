@@ -75,7 +75,9 @@ impl Wire {
 
     /// Takes a connection that has been accepted; call it within a runtime.
     pub fn accept(&self, door: Door, stream: TcpStream) -> Connection {
-        let Some(place) = places::take() else { return Connection::refused(door, &stream) };
+        let Some(place) = places::OF_PROCESS.take(door) else {
+            return Connection::refused(door, &stream);
+        };
         let Some(tls) = &self.tls else { return Connection::clear(door, stream, place) };
         match tls.server(door) {
             Some(config) => Connection::secure(door, stream, config, place),

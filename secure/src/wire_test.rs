@@ -169,7 +169,7 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
 #[tokio::test]
 async fn without_a_certificate_only_data_is_open() {
     let own = Certificates::new();
-    let service = tower::service_fn(|_: Request<()>| async {
+    let service = tower::service_fn(|_: Request<Body>| async {
         Ok::<_, Infallible>(Response::new(Body::default()))
     });
     for (files, trusted) in [(own.client(None), false), (own.client(Some("client")), true)] {
@@ -192,7 +192,7 @@ async fn without_a_certificate_only_data_is_open() {
             ("/vmemkv.internal.v1.Node/SealMove", false),
             ("/vmemkv.internal.v1.Control/Register", false),
         ] {
-            let mut request = Request::builder().uri(path).body(()).unwrap();
+            let mut request = Request::builder().uri(path).body(Body::empty()).unwrap();
             request.extensions_mut().insert(caller.clone());
             let response = Guard.layer(service).oneshot(request).await.unwrap();
             let refused = Status::from_header_map(response.headers());
