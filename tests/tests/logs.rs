@@ -164,3 +164,29 @@ async fn a_slow_call_is_found_by_its_id_in_the_logs_of_router_and_server() -> Re
     }
     Ok(())
 }
+
+#[test]
+fn plaintext_beyond_this_machine_is_warned_of_for_each_port() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let (log, data) = (folder.path().join("server.log"), folder.path().join("server"));
+    for (grpc, http) in [(ANY, ANY), ("0.0.0.0:0", ANY), (ANY, "0.0.0.0:0")] {
+        let mut command = vmemkv(VMEMKV);
+        command.args(["server", "--listen", grpc, "--http-listen", http, "--advertise", "a:1"]);
+        command.args(["--routers", "127.0.0.1:1", "--data"]).arg(&data).stderr(File::create(&log)?);
+        let _server = Process::spawn(command)?;
+        let (began, mut text) = (Instant::now(), String::new());
+        while !text.contains("serving") {
+            ensure!(began.elapsed() < PATIENCE, "it does not start: {text}");
+            std::thread::sleep(Duration::from_millis(20));
+            text = std::fs::read_to_string(&log)?;
+        }
+        let warns_of =
+            |setting| text.contains(&format!("server.{setting} is 0.0.0.0:0: plaintext"));
+        ensure!(
+            [warns_of("listen"), warns_of("http_listen")] == [grpc != ANY, http != ANY],
+            "{text}"
+        );
+    }
+    Ok(())
+}

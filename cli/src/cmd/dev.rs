@@ -189,7 +189,7 @@ struct Service {
 
 /// Starts both, the router's gRPC port last.
 async fn start(settings: Settings, output: Output) -> Result<Service> {
-    warn_if_open("server.listen", &settings.server);
+    warn_if_open(&settings.server);
     let options = vmemkv_router::StartOptions { set_log_filter: Some(logging::setter()) };
     let prepared = Router::prepare_with(settings.router, options).await.map_err(|error| {
         router::failure(&error)

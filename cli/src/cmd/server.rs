@@ -85,7 +85,7 @@ pub async fn run(args: &ServerArgs, context: &Context) -> Result {
     let config = loaded.settings.server;
     let instance = config.advertise.clone().unwrap_or_else(|| config.listen.to_string());
     traces::start(&loaded.settings.traces, "vmemkv-server", Some(instance))?;
-    warn_if_open("server.listen", &config);
+    warn_if_open(&config);
     let data = config.data.clone();
     let view = OpeningView::new(context.output, Lines::Log);
     let options = StartOptions {
@@ -156,13 +156,14 @@ pub(super) fn set_tls(flags: &mut FlagSettings, context: &Context, section: &str
 }
 
 /// Plaintext on an interface that others reach is worth a word. (A router says it by itself.)
-pub(super) fn warn_if_open(setting: &str, config: &vmemkv_server::Config) {
-    let address = config.listen;
-    if !address.ip().is_loopback() && !config.tls.is_set() {
-        tracing::warn!(
-            "{setting} is {address}: plaintext without credentials, beyond this machine; \
-             set server.tls, or do so only on a network that you trust"
-        );
+pub(super) fn warn_if_open(config: &vmemkv_server::Config) {
+    for (setting, address) in [("listen", config.listen), ("http_listen", config.http_listen)] {
+        if !address.ip().is_loopback() && !config.tls.is_set() {
+            tracing::warn!(
+                "server.{setting} is {address}: plaintext without credentials, beyond this machine; \
+                 set server.tls, or do so only on a network that you trust"
+            );
+        }
     }
 }
 
