@@ -73,26 +73,19 @@ impl Access {
 
     /// Waits until the caller may make another call; refused if that would take more than a second.
     pub(crate) async fn pace_call(&self) -> Result<(), ApiError> {
-        let Some((holder, pace)) = self.paced() else { return Ok(()) };
-        pace.call().await.map_err(|left| {
-            let (name, per_s) = (&holder.name, pace.per_s());
-            let message = format!("token {name:?} is good for {per_s} operations a second");
-            ApiError::new(ErrorKind::ResourceExhausted, message)
-                .with_not_applied()
-                .with_retry_after_ms(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1))
-        })
+        let Some(pace) = self.paced() else { return Ok(()) };
+        pace.call().await
     }
 
     /// Waits until the caller may do so many operations of a stream.
     pub async fn pace(&self, operations: usize) {
-        if let Some((_, pace)) = self.paced() {
+        if let Some(pace) = self.paced() {
             pace.frame(operations).await;
         }
     }
 
-    fn paced(&self) -> Option<(&Holder, &Pace)> {
-        let holder = self.0.as_deref()?;
-        Some((holder, holder.pace.as_ref()?))
+    fn paced(&self) -> Option<&Pace> {
+        self.0.as_deref()?.pace.as_ref()
     }
 
     /// Whether everything is allowed to everybody.

@@ -60,6 +60,8 @@ pub use judge::{Judge, Judged};
 #[cfg(feature = "tokens")]
 pub use judged_kv::JudgedKv;
 #[cfg(feature = "tokens")]
+pub use pace::Pace;
+#[cfg(feature = "tokens")]
 pub use rights::{Grant, Rights, Role};
 pub use settings::TlsSettings;
 pub use token::{Token, TokenError};

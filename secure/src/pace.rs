@@ -1,4 +1,4 @@
-//! [`Pace`]: so many operations a second, for all that have the same token.
+//! [`Pace`]: so many operations a second, for all that have the same token, or of the keys of a prefix.
 //!
 //! Invariants: after a rest at most a second's worth passes at once; then, on average, no more than the rate;
 //! nothing is refused for its size, but whoever comes behind pays for it. Who is refused has taken nothing.
@@ -7,12 +7,16 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use vmemkv_proto::{ApiError, ErrorKind};
+
 const SECOND_NS: u64 = 1_000_000_000;
 /// A single call waits no longer than this.
 const PATIENCE_NS: u64 = SECOND_NS;
 
-/// See the [module](self).
-pub(crate) struct Pace {
+/// So many operations a second; after a rest a second's worth passes at once.
+pub struct Pace {
+    /// Whose it is, for refusals.
+    owner: String,
     per_s: NonZeroU32,
     began: Instant,
     /// The time, after `began`, at which all that has passed is paid for. Orders nothing.
@@ -20,25 +24,31 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// A pace at which nothing has passed yet.
-    pub(crate) fn new(per_s: NonZeroU32) -> Self {
-        Self { per_s, began: Instant::now(), paid_ns: AtomicU64::new(0) }
+    /// One at which nothing has passed yet. `owner` begins the sentence of a refusal.
+    pub fn new(owner: String, per_s: NonZeroU32) -> Self {
+        Self { owner, per_s, began: Instant::now(), paid_ns: AtomicU64::new(0) }
     }
 
     /// Operations a second.
-    pub(crate) fn per_s(&self) -> NonZeroU32 {
+    pub fn per_s(&self) -> NonZeroU32 {
         self.per_s
     }
 
-    /// Takes the place of a call, and waits for it; the time that is left if that is too long to wait.
-    pub(crate) async fn call(&self) -> Result<(), Duration> {
-        let wait = self.take(self.now_ns(), 1, PATIENCE_NS)?;
+    /// Takes the place of a call, and waits for it. If that would take more than a second: RESOURCE_EXHAUSTED, with
+    /// the time after which to try again.
+    pub async fn call(&self) -> Result<(), ApiError> {
+        let wait = self.take(self.now_ns(), 1, PATIENCE_NS).map_err(|left| {
+            let message = format!("{} is good for {} operations a second", self.owner, self.per_s);
+            ApiError::new(ErrorKind::ResourceExhausted, message)
+                .with_not_applied()
+                .with_retry_after_ms(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1))
+        })?;
         rest(wait).await;
         Ok(())
     }
 
     /// Takes the place of so many operations of a stream, which may wait for as long as it takes.
-    pub(crate) async fn frame(&self, operations: usize) {
+    pub async fn frame(&self, operations: usize) {
         if let Ok(wait) = self.take(self.now_ns(), operations as u64, u64::MAX) {
             rest(wait).await;
         }
@@ -80,7 +90,7 @@ mod tests {
     use super::*;
 
     fn pace(per_s: u32) -> Pace {
-        Pace::new(NonZeroU32::new(per_s).unwrap())
+        Pace::new("it".into(), NonZeroU32::new(per_s).unwrap())
     }
 
     #[test]
@@ -123,7 +133,7 @@ mod tests {
         // The first second's worth, and the one that may be owed.
         assert_eq!((pace.call().await, pace.call().await), (Ok(()), Ok(())));
         pace.frame(5).await;
-        let left = pace.call().await.unwrap_err();
-        assert!(left > Duration::from_secs(1), "{left:?}");
+        let refused = pace.call().await.unwrap_err();
+        assert!(refused.not_applied && refused.retry_after_ms > Some(1000), "{refused:?}");
     }
 }

@@ -148,7 +148,8 @@ impl Reread for Tokens {
 impl Holder {
     fn new(known: Known) -> Arc<Self> {
         let Known { name, sum, grants, operations_per_s } = known;
-        let (rights, pace) = (Rights::of(&grants), operations_per_s.map(Pace::new));
+        let pace = operations_per_s.map(|per_s| Pace::new(format!("token {name:?}"), per_s));
+        let rights = Rights::of(&grants);
         Arc::new(Self { name, sum, grants, rights, pace, ended: watch::Sender::new(None) })
     }
 

@@ -14,7 +14,7 @@ use vmemkv_proto::ApiError;
 
 use self::relay::Relay;
 
-/// Most long jobs (checksums, verifications, checkpoints) at a time.
+/// Most long jobs of operators (verifications, checkpoints) at a time, and as many checksums.
 const LONG_JOBS: usize = 4;
 
 /// Most splits, or searches for their keys, at a time.
@@ -32,7 +32,9 @@ pub(crate) enum Class {
     Write,
     /// Writes that give space back: never behind those that wait for it.
     Delete,
-    /// Whatever takes long by nature.
+    /// Checksums of ranges, which every reader may ask for: never before what operators ask for.
+    Checksum,
+    /// Jobs of operators, which take long by nature.
     Long,
     /// Splits of shards, and the search for where: never behind long jobs.
     Structure,
@@ -47,6 +49,7 @@ pub(crate) struct IoPool {
     read: Arc<Semaphore>,
     write: Arc<Semaphore>,
     delete: Arc<Semaphore>,
+    checksum: Arc<Semaphore>,
     long: Arc<Semaphore>,
     structure: Arc<Semaphore>,
     moves: Arc<Semaphore>,
@@ -68,6 +71,7 @@ impl IoPool {
             read: Arc::new(Semaphore::new(threads)),
             write: Arc::new(Semaphore::new(threads)),
             delete: Arc::new(Semaphore::new(threads)),
+            checksum: Arc::new(Semaphore::new(LONG_JOBS)),
             long: Arc::new(Semaphore::new(LONG_JOBS)),
             structure: Arc::new(Semaphore::new(STRUCTURE_JOBS)),
             moves: Arc::new(Semaphore::new(MOVE_JOBS)),
@@ -87,6 +91,7 @@ impl IoPool {
             Class::Read => &self.read,
             Class::Write => &self.write,
             Class::Delete => &self.delete,
+            Class::Checksum => &self.checksum,
             Class::Long => &self.long,
             Class::Structure => &self.structure,
             Class::Move => &self.moves,
@@ -121,6 +126,7 @@ impl IoPool {
         self.read.close();
         self.write.close();
         self.delete.close();
+        self.checksum.close();
         self.long.close();
         self.structure.close();
         self.moves.close();

@@ -26,6 +26,7 @@ mod opening;
 mod operator_jobs;
 mod orders;
 mod ownership;
+mod rates;
 mod registration;
 mod server;
 mod service;
@@ -36,6 +37,7 @@ pub use config::{
 };
 pub use error::{Error, Result};
 pub use opening::OnOpening;
+pub use rates::PrefixRate;
 pub use server::{Registration, Server, StartOptions};
 pub use service::kv::BATCH_GET_MESSAGE_BYTES;
 pub use vmemkv_trace::SetLogFilter;

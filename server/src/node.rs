@@ -25,6 +25,7 @@ use crate::opening::Opening;
 use crate::operator_jobs::OperatorJobs;
 use crate::orders::Orders;
 use crate::ownership::Ownership;
+use crate::rates::Rates;
 use crate::server::Registration;
 
 /// The shared state of a server.
@@ -47,6 +48,8 @@ pub(crate) struct Node {
     pub(crate) split_candidates: Mutex<Vec<SplitCandidate>>,
     /// Where work runs that may block.
     pub(crate) pool: IoPool,
+    /// How much may be done with the keys of prefixes.
+    pub(crate) rates: Rates,
     /// Which jobs of operators run.
     pub(crate) operator_jobs: Arc<OperatorJobs>,
     /// Counters.
@@ -73,6 +76,7 @@ impl Node {
         set_log_filter: Option<SetLogFilter>,
     ) -> Self {
         let pool = IoPool::new(config.io_threads);
+        let rates = Rates::new(&config.limits.prefixes);
         let slow_ms = config.limits.slow_request_ms;
         Self {
             config,
@@ -85,6 +89,7 @@ impl Node {
             orders: Arc::default(),
             split_candidates: Mutex::default(),
             pool,
+            rates,
             operator_jobs: Arc::default(),
             metrics: Metrics::new(),
             call_log: CallLog::new(slow_ms, method_paths(), Caller::address),

@@ -24,6 +24,20 @@ fn from_env(name: &str, value: &str) -> Result<Loaded> {
 }
 
 #[test]
+fn rates_of_prefixes_are_a_list_of_tables() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("vmemkv.toml");
+    let loaded = |rate: &str| {
+        let text = format!("[server.limits]\nprefixes = [{{ prefix = \"a.b:\", {rate} }}]\n");
+        std::fs::write(&path, text).unwrap();
+        load(Some(&path), &[], FlagSettings::default())
+    };
+    let rates = loaded("operations_per_s = 5").unwrap().settings.server.limits.prefixes;
+    assert_eq!((rates[0].prefix.as_str(), rates[0].operations_per_s.get()), ("a.b:", 5));
+    assert!(loaded("operations_per_s = 0").is_err() && loaded("per_s = 5").is_err());
+}
+
+#[test]
 fn the_later_source_wins_setting_by_setting() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("vmemkv.toml");

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use crate::rates::PrefixRate;
 
 /// Limits of the service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +20,8 @@ pub struct LimitsConfig {
     /// Most frames of one BatchGet or BatchPut stream, or scans of one BatchScan stream, under way
     /// at a time; more wait in the transport.
     pub frames_in_flight: usize,
+    /// Operations a second that this server does on the keys of a prefix, whoever asks.
+    pub prefixes: Vec<PrefixRate>,
     /// Calls, and frames of batches, that take so long are logged, milliseconds; 0: none.
     pub slow_request_ms: u64,
     /// A watcher that takes no changes for so long is cut, milliseconds; it may go on behind its last token.
@@ -44,6 +47,7 @@ impl Default for LimitsConfig {
             max_concurrent_calls: 16_384,
             max_concurrent_streams: 1024,
             frames_in_flight: 16,
+            prefixes: Vec::new(),
             slow_request_ms: 1000,
             slow_watcher_ms: 60_000,
             moved_changes_bytes: 32 << 20,

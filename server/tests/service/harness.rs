@@ -45,6 +45,17 @@ impl Fixture {
         Self::with_shards(&[(1, "", "")]).await
     }
 
+    /// The same with other settings.
+    pub(crate) async fn configured(change: impl FnOnce(&mut Config)) -> Self {
+        let dir = TempDir::new().unwrap();
+        let router = FakeRouter::start(&[(1, "", "")]).await;
+        let mut config = config(dir.path(), &router);
+        change(&mut config);
+        let server = Server::start(config).await.unwrap();
+        ready(&server).await;
+        Self { router, server, dir }
+    }
+
     /// A server that owns these shards, registered.
     pub(crate) async fn with_shards(shards: &[(u64, &str, &str)]) -> Self {
         Self::with_shards_at(shards, &[]).await

@@ -22,6 +22,7 @@ mod orders;
 mod pair;
 mod past;
 mod point;
+mod rates;
 mod refusals;
 mod request_ids;
 mod scan;

@@ -9,8 +9,7 @@ use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::v1::routing_error::Kind;
 use vmemkv_server::{Error, Server};
 
-use crate::fake_router::FakeRouter;
-use crate::harness::{Fixture, config, error, get, put};
+use crate::harness::{Fixture, channel, config, error, get, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_are_checked_before_data() {
@@ -66,14 +65,30 @@ async fn limits_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_flood_of_empty_keys_is_refused_before_it_is_decoded() {
+    let fixture = Fixture::start().await;
+    // Behind the keys a field that prost would refuse, as INTERNAL, once it had decoded them.
+    #[derive(Clone, PartialEq, prost::Message)]
+    struct Flood {
+        #[prost(bytes = "vec", repeated, tag = "2")]
+        keys: Vec<Vec<u8>>,
+        #[prost(uint32, tag = "3")]
+        no_route: u32,
+    }
+    let flood = Flood { keys: vec![Vec::new(); 100_000], no_route: 1 };
+    let mut grpc = tonic::client::Grpc::new(channel(&fixture.server).await);
+    grpc.ready().await.unwrap();
+    let codec = tonic_prost::ProstCodec::<Flood, v1::BatchGetResponse>::default();
+    let path = "/vmemkv.v1.Kv/BatchGet".parse().unwrap();
+    let answers = grpc.server_streaming(tonic::Request::new(flood), path, codec).await;
+    let refused = error(answers.unwrap().into_inner().message().await);
+    assert_eq!(refused.kind, ErrorKind::InvalidArgument);
+    assert!(refused.not_applied && refused.message.starts_with("keys: 100000 "), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn calls_beyond_the_limit_are_shed() {
-    let dir = tempfile::tempdir().unwrap();
-    let router = FakeRouter::start(&[(1, "", "")]).await;
-    let mut config = config(dir.path(), &router);
-    config.limits.max_concurrent_calls = 2;
-    let server = Server::start(config).await.unwrap();
-    let fixture = Fixture { router, server, dir };
-    crate::harness::ready(&fixture.server).await;
+    let fixture = Fixture::configured(|config| config.limits.max_concurrent_calls = 2).await;
     let mut client = fixture.client().await;
     // Each call lasts as long as its stream of frames.
     let (frames, more) = (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(1));

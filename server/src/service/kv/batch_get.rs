@@ -23,7 +23,7 @@ use vmemkv_trace::{Timed, Trace};
 use super::caller::{Caller, Gone, Stop};
 use super::frame_writer::SLICE;
 use super::get_answer::GetAnswer;
-use super::pipeline::{Ordered, answer_frames};
+use super::pipeline::{Frame, Ordered, answer_frames};
 use super::read::{self, Read};
 use crate::ownership::Admission;
 
@@ -34,11 +34,20 @@ const KEYS_PER_TURN: usize = 256;
 
 /// Answers the frames of a stream, with messages that are [encoded](super::encoded).
 pub(super) fn serve(caller: Caller, frames: Streaming<v1::BatchGetRequest>) -> Ordered<Bytes> {
-    let check = |frame: &v1::BatchGetRequest| check_batch_get(frame).map(|()| frame.keys.len());
-    answer_frames(caller, frames, check, |caller, frame, out| {
+    answer_frames(caller, frames, |caller, frame, out| {
         // Reads need no order among frames: but for the admission all of it is the rest.
         ready(FrameReader::admit(caller, &frame, out).map(|reader| reader.run(frame)))
     })
+}
+
+impl Frame for v1::BatchGetRequest {
+    fn check(&self) -> Result<(), ApiError> {
+        check_batch_get(self)
+    }
+
+    fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone + Send {
+        self.keys.iter().map(Bytes::as_ref)
+    }
 }
 
 /// One frame while it is answered.

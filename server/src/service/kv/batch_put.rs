@@ -24,7 +24,7 @@ use vmemkv_trace::Trace;
 
 use super::caller::{Caller, Gone, Stop};
 use super::frame_writer::{FrameWriter, SLICE};
-use super::pipeline::{Ordered, answer_frames};
+use super::pipeline::{Frame, Ordered, answer_frames};
 use super::write::{self, is_put};
 use super::{atomic_put, request_id};
 use crate::engine_error::{self, Effect};
@@ -41,9 +41,17 @@ pub(super) fn serve(
     caller: Caller,
     frames: Streaming<v1::BatchPutRequest>,
 ) -> Ordered<v1::BatchPutResponse> {
-    let check =
-        |frame: &v1::BatchPutRequest| check_batch_put(frame).map(|()| frame.operations.len());
-    answer_frames(caller, frames, check, begin)
+    answer_frames(caller, frames, begin)
+}
+
+impl Frame for v1::BatchPutRequest {
+    fn check(&self) -> Result<(), ApiError> {
+        check_batch_put(self)
+    }
+
+    fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone + Send {
+        self.operations.iter().map(write::key_of)
+    }
 }
 
 /// Applies a frame; what is left is to wait for the log and to answer.

@@ -23,6 +23,7 @@ pub(super) async fn checksum(
 ) -> Result<v1::ChecksumResponse, ApiError> {
     let node = &caller.node;
     let range = KeyRange::checked(request.start, request.end)?;
+    node.rates.range(&range).await?;
     let admission = node.ownership.admit_range(&range, request.route.as_ref())?;
     if range.is_empty() {
         return Ok(v1::ChecksumResponse::default());
@@ -46,7 +47,7 @@ pub(super) async fn checksum(
             sum
         }
     };
-    let result = node.pool.run(Class::Long, job).await;
+    let result = node.pool.run(Class::Checksum, job).await;
     drop(guard);
     let sum = result?.map_err(|error| {
         if caller.deadline.has_passed() {

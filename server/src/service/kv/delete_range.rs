@@ -30,6 +30,7 @@ pub(super) async fn delete_range(
 ) -> Result<v1::DeleteRangeResponse, ApiError> {
     let id = request.request_id.as_ref().map(|id| request_id(id, 0)).transpose()?;
     let range = KeyRange::checked(request.start, request.end)?;
+    node.rates.range(&range).await?;
     let admission = node.ownership.admit_range(&range, request.route.as_ref())?;
     let (_, end) = range.clone().into_wire();
     if range.is_empty() {

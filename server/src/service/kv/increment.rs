@@ -22,6 +22,7 @@ pub(super) async fn increment(
 ) -> Result<v1::IncrementResponse, ApiError> {
     let id = request.request_id.as_ref().map(|id| request_id(id, 0)).transpose()?;
     check_key("key", &request.key)?;
+    node.rates.key(&request.key).await?;
     let admission = node.ownership.admit_key(&request.key, request.route.as_ref())?;
     let engine = node.engine()?;
     let trace = Trace::current();

@@ -20,6 +20,14 @@ use vmemkv_proto::ApiError;
 
 use super::caller::{Caller, Stop};
 
+/// A frame of a batch.
+pub(super) trait Frame: Send + Sync + 'static {
+    /// Refuses it as a whole, before anything is done with it.
+    fn check(&self) -> Result<(), ApiError>;
+    /// One for each operation.
+    fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone + Send;
+}
+
 /// The answers of a stream, frame by frame.
 pub(crate) struct Ordered<T> {
     frames: Receiver<Receiver<Result<T, Status>>>,
@@ -45,37 +53,34 @@ impl<T> Stream for Ordered<T> {
     }
 }
 
-/// Answers each frame of a stream. `check` refuses a frame before anything is done with it, or says how
-/// many operations it has. `begin` is its first step, which may still refuse it, and returns the rest of it,
+/// Answers each frame of a stream. `begin` is its first step, which may still refuse it, and returns the rest of it,
 /// which goes on beside the next frames.
-pub(super) fn answer_frames<Frame, Answer, Begin, First, Rest>(
+pub(super) fn answer_frames<Asked, Answer, Begin, First, Rest>(
     caller: Caller,
-    frames: Streaming<Frame>,
-    check: fn(&Frame) -> Result<usize, ApiError>,
+    frames: Streaming<Asked>,
     begin: Begin,
 ) -> Ordered<Answer>
 where
-    Frame: Send + 'static,
+    Asked: Frame,
     Answer: Send + 'static,
-    Begin: Fn(Caller, Frame, Sender<Result<Answer, Status>>) -> First + Send + 'static,
+    Begin: Fn(Caller, Asked, Sender<Result<Answer, Status>>) -> First + Send + 'static,
     First: Future<Output = Result<Rest, Stop>> + Send + 'static,
     Rest: Future<Output = ()> + Send + 'static,
 {
     let (order, answers) = mpsc::channel(caller.node.config.limits.frames_in_flight);
-    vmemkv_trace::spawn(read_frames(caller, frames, check, begin, order));
+    vmemkv_trace::spawn(read_frames(caller, frames, begin, order));
     Ordered { frames: answers, current: None }
 }
 
-async fn read_frames<Frame, Answer, Begin, First, Rest>(
+async fn read_frames<Asked, Answer, Begin, First, Rest>(
     caller: Caller,
-    mut frames: Streaming<Frame>,
-    check: fn(&Frame) -> Result<usize, ApiError>,
+    mut frames: Streaming<Asked>,
     begin: Begin,
     order: Sender<Receiver<Result<Answer, Status>>>,
 ) where
-    Frame: Send + 'static,
+    Asked: Frame,
     Answer: Send + 'static,
-    Begin: Fn(Caller, Frame, Sender<Result<Answer, Status>>) -> First + Send + 'static,
+    Begin: Fn(Caller, Asked, Sender<Result<Answer, Status>>) -> First + Send + 'static,
     First: Future<Output = Result<Rest, Stop>> + Send + 'static,
     Rest: Future<Output = ()> + Send + 'static,
 {
@@ -97,14 +102,14 @@ async fn read_frames<Frame, Answer, Begin, First, Rest>(
             }
         };
         let began = Instant::now();
-        let checked = check(&frame);
+        let checked = frame.check();
         if order.send(answer).await.is_err() {
             caller.count_gone();
             return;
         }
         let admitted = match checked {
             // The frames behind it wait in the transport meanwhile.
-            Ok(operations) => caller.unless_stopped(caller.access.pace(operations)).await,
+            Ok(()) => caller.unless_stopped(pace(&caller, &frame)).await,
             Err(error) => Err(error),
         };
         if let Err(error) = admitted {
@@ -129,6 +134,12 @@ async fn read_frames<Frame, Answer, Begin, First, Rest>(
             Err(_) => return send_panic(&out).await,
         }
     }
+}
+
+/// Waits until the caller's token, and the prefixes of the keys, are good for a frame.
+async fn pace(caller: &Caller, frame: &impl Frame) {
+    caller.access.pace(frame.keys().len()).await;
+    caller.node.rates.frame(frame.keys()).await;
 }
 
 /// Runs `work`; if it panics, the stream behind `out` ends with an error, not in silence.

@@ -18,6 +18,7 @@ pub(super) async fn get(
     request: v1::GetRequest,
 ) -> Result<v1::GetResponse, ApiError> {
     check_key("key", &request.key)?;
+    node.rates.key(&request.key).await?;
     let admission = node.ownership.admit_key(&request.key, request.route.as_ref())?;
     let engine = node.engine()?;
     let trace = Trace::current();
@@ -44,6 +45,7 @@ pub(super) async fn put(
     let id = request.request_id.as_ref().map(|id| request_id(id, 0)).transpose()?;
     let route = request.route;
     let put = Put::try_from(request)?;
+    node.rates.key(&put.key).await?;
     let admission = node.ownership.admit_key(&put.key, route.as_ref())?;
     let written = write::write(node, Write::Put(put), id, admission).await?;
     Ok(v1::PutResponse {
@@ -60,6 +62,7 @@ pub(super) async fn delete(
     let id = request.request_id.as_ref().map(|id| request_id(id, 0)).transpose()?;
     let route = request.route;
     let delete = Delete::try_from(request)?;
+    node.rates.key(&delete.key).await?;
     let admission = node.ownership.admit_key(&delete.key, route.as_ref())?;
     let written = write::write(node, Write::Delete(delete), id, admission).await?;
     Ok(v1::DeleteResponse {

@@ -110,6 +110,8 @@ impl ScanRun {
                 self.next_chunk().await?
             };
             timed.answered();
+            let keys = chunk.entries.iter().map(key_of_entry);
+            self.caller.unless_stopped(self.caller.node.rates.frame(keys)).await?;
             let mut part = Vec::new();
             let mut bytes = 0;
             for ((key, value), expiry_ms) in chunk.entries.into_iter().zip(expiries) {
@@ -152,6 +154,7 @@ impl ScanRun {
         let admission = node.ownership.admit_range(&self.rest, self.scan.route.as_ref())?;
         let engine = node.engine()?;
         let limit = self.left.unwrap_or(u64::MAX).min(CHUNK_ENTRIES_MAX);
+        let limit = limit.min(node.rates.entries_at_once(&self.rest));
         let options = ScanOptions {
             range: engine_range(&self.rest),
             reverse: self.scan.reverse,
@@ -217,6 +220,10 @@ impl ScanRun {
         };
         *covered_to != before
     }
+}
+
+fn key_of_entry((key, _): &(Vec<u8>, Vec<u8>)) -> &[u8] {
+    key
 }
 
 /// The range as the engine has it.

@@ -79,6 +79,15 @@ pub(super) fn is_put(operation: &v1::BatchOperation) -> bool {
     matches!(operation.operation, Some(Operation::Put(_)))
 }
 
+/// The key of an operation of a frame; empty of one that is none.
+pub(super) fn key_of(operation: &v1::BatchOperation) -> &[u8] {
+    match &operation.operation {
+        Some(Operation::Put(put)) => &put.key,
+        Some(Operation::Delete(delete)) => &delete.key,
+        None => &[],
+    }
+}
+
 /// A condition as the engine has it.
 pub(super) fn condition(asked: &Asked) -> Condition {
     match asked {
