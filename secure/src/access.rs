@@ -73,14 +73,16 @@ impl Access {
 
     /// Waits until the caller may make another call; refused if that would take more than a second.
     pub(crate) async fn pace_call(&self) -> Result<(), ApiError> {
-        let Some(pace) = self.paced() else { return Ok(()) };
-        pace.call().await
+        if let Some(pace) = self.paced() {
+            pace.call()?.wait().await;
+        }
+        Ok(())
     }
 
     /// Waits until the caller may do so many operations of a stream.
     pub async fn pace(&self, operations: usize) {
         if let Some(pace) = self.paced() {
-            pace.frame(operations).await;
+            pace.frame(operations).wait().await;
         }
     }
 

@@ -60,7 +60,7 @@ pub use judge::{Judge, Judged};
 #[cfg(feature = "tokens")]
 pub use judged_kv::JudgedKv;
 #[cfg(feature = "tokens")]
-pub use pace::Pace;
+pub use pace::{Pace, Turn};
 #[cfg(feature = "tokens")]
 pub use rights::{Grant, Rights, Role};
 pub use settings::TlsSettings;

@@ -1,7 +1,8 @@
 //! [`Pace`]: so many operations a second, for all that have the same token, or of the keys of a prefix.
 //!
 //! Invariants: after a rest at most a second's worth passes at once; then, on average, no more than the rate;
-//! nothing is refused for its size, but whoever comes behind pays for it. Who is refused has taken nothing.
+//! nothing is refused for its size, but whoever comes behind pays for it. Who is refused, or gives up
+//! waiting, has taken nothing: else retries alone could use up the rate.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,28 +31,35 @@ impl Pace {
     }
 
     /// Operations a second.
-    pub fn per_s(&self) -> NonZeroU32 {
+    pub(crate) fn per_s(&self) -> NonZeroU32 {
         self.per_s
     }
 
-    /// Takes the place of a call, and waits for it. If that would take more than a second: RESOURCE_EXHAUSTED, with
-    /// the time after which to try again.
-    pub async fn call(&self) -> Result<(), ApiError> {
+    /// The turn of a single call. If that is more than a second away: RESOURCE_EXHAUSTED, with the time after which
+    /// to try again.
+    pub fn call(&self) -> Result<Turn<'_>, ApiError> {
         let wait = self.take(self.now_ns(), 1, PATIENCE_NS).map_err(|left| {
             let message = format!("{} is good for {} operations a second", self.owner, self.per_s);
             ApiError::new(ErrorKind::ResourceExhausted, message)
                 .with_not_applied()
                 .with_retry_after_ms(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1))
         })?;
-        rest(wait).await;
-        Ok(())
+        Ok(self.turn(1, wait))
     }
 
-    /// Takes the place of so many operations of a stream, which may wait for as long as it takes.
-    pub async fn frame(&self, operations: usize) {
-        if let Ok(wait) = self.take(self.now_ns(), operations as u64, u64::MAX) {
-            rest(wait).await;
-        }
+    /// The turn of so many operations of a stream, however far away it is.
+    pub fn frame(&self, operations: usize) -> Turn<'_> {
+        let (Ok(wait) | Err(wait)) = self.take(self.now_ns(), operations as u64, u64::MAX);
+        self.turn(operations as u64, wait)
+    }
+
+    fn turn(&self, operations: u64, wait: Duration) -> Turn<'_> {
+        let at = (!wait.is_zero()).then(|| tokio::time::Instant::now() + wait);
+        Turn { pace: self, operations, at }
+    }
+
+    fn cost_ns(&self, operations: u64) -> u64 {
+        operations.saturating_mul(SECOND_NS) / u64::from(self.per_s.get())
     }
 
     /// A second later than it is, so that the first second's worth passes at once.
@@ -62,7 +70,7 @@ impl Pace {
 
     /// How long to wait for a place; refused, and not taken, beyond `patience_ns`.
     fn take(&self, now_ns: u64, operations: u64, patience_ns: u64) -> Result<Duration, Duration> {
-        let cost_ns = operations.saturating_mul(SECOND_NS) / u64::from(self.per_s.get());
+        let cost_ns = self.cost_ns(operations);
         let mut paid_ns = self.paid_ns.load(Ordering::Relaxed);
         loop {
             let from_ns = paid_ns.max(now_ns.saturating_sub(SECOND_NS));
@@ -79,9 +87,35 @@ impl Pace {
     }
 }
 
-async fn rest(wait: Duration) {
-    if !wait.is_zero() {
-        tokio::time::sleep(wait).await;
+/// When some operations may be done. Dropped before that, it gives them back.
+#[must_use]
+pub struct Turn<'a> {
+    pace: &'a Pace,
+    operations: u64,
+    /// None: now.
+    at: Option<tokio::time::Instant>,
+}
+
+impl Turn<'_> {
+    /// Whether there is nothing to wait for.
+    pub fn is_now(&self) -> bool {
+        self.at.is_none()
+    }
+
+    /// Waits for it.
+    pub async fn wait(mut self) {
+        if let Some(at) = self.at {
+            tokio::time::sleep_until(at).await;
+        }
+        self.operations = 0;
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        if self.operations > 0 {
+            self.pace.paid_ns.fetch_sub(self.pace.cost_ns(self.operations), Ordering::Relaxed);
+        }
     }
 }
 
@@ -131,9 +165,14 @@ mod tests {
     async fn a_stream_waits_and_a_call_only_for_a_while() {
         let pace = pace(1);
         // The first second's worth, and the one that may be owed.
-        assert_eq!((pace.call().await, pace.call().await), (Ok(()), Ok(())));
-        pace.frame(5).await;
-        let refused = pace.call().await.unwrap_err();
+        pace.call().unwrap().wait().await;
+        pace.call().unwrap().wait().await;
+        let given_up = pace.frame(5);
+        assert!(pace.call().is_err());
+        drop(given_up);
+        drop(pace.call().unwrap());
+        pace.frame(5).wait().await;
+        let refused = pace.call().err().unwrap();
         assert!(refused.not_applied && refused.retry_after_ms > Some(1000), "{refused:?}");
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Why: a call has its place among those under way from its headers on. Who never sent the rest would keep it.
 //!
-//! Invariants: a large message on a slow way has the time that it needs; a byte now and then gains next to none;
-//! streams of requests may be silent for ever.
+//! Invariants: a large message on a slow way has the time that it needs; a byte now and then gains next to none,
+//! and no burst buys a longer silence; streams of requests may be silent for ever.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -54,7 +54,8 @@ impl HttpBody for Prompt {
         let Self { body, due, late } = self.get_mut();
         if let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) {
             let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-            *due += FOR_A_BYTE * data.map_or(0, |data| data.len() as u32);
+            let earned = FOR_A_BYTE * data.map_or(0, |data| data.len() as u32);
+            *due = (*due + earned).min(Instant::now() + PATIENCE);
             return Poll::Ready(frame);
         }
         let late = late.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(*due)));
@@ -96,10 +97,10 @@ mod tests {
         }
     }
 
-    /// How a service behind the guard fares with a body of 100 pieces, one every ten seconds.
-    async fn refusal(path: &str, piece_bytes: usize) -> Option<Status> {
+    /// How a service behind the guard fares with a body of 100 pieces, one every so many seconds.
+    async fn refusal(path: &str, piece_bytes: usize, every_s: u64) -> Option<Status> {
         let pieces = futures::stream::iter(0..100).then(move |_| async move {
-            tokio::time::sleep(Duration::from_secs(10)).await;
+            tokio::time::sleep(Duration::from_secs(every_s)).await;
             Bytes::from(vec![0; piece_bytes])
         });
         let request = Request::post(path).body(Body::new(Pieces(pieces.boxed()))).unwrap();
@@ -118,10 +119,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_that_trickles_is_refused_and_a_large_one_on_a_slow_way_is_not() {
         let began = Instant::now();
-        let refused = ApiError::from(refusal("/vmemkv.v1.Kv/Put", 1).await.unwrap());
+        let refused = ApiError::from(refusal("/vmemkv.v1.Kv/Put", 1, 10).await.unwrap());
         assert!(refused.not_applied && refused.retry_after_ms.is_some(), "{refused}");
         assert_eq!(began.elapsed().as_secs(), PATIENCE.as_secs());
-        assert!(refusal("/vmemkv.v1.Kv/Put", 16 << 10).await.is_none());
-        assert!(refusal("/vmemkv.v1.Kv/BatchPut", 1).await.is_none());
+        assert!(refusal("/vmemkv.v1.Kv/Put", 16 << 10, 10).await.is_none());
+        assert!(refusal("/vmemkv.v1.Kv/Put", 1 << 20, 20).await.is_none());
+        assert!(refusal("/vmemkv.v1.Kv/Put", 1 << 20, 40).await.is_some());
+        assert!(refusal("/vmemkv.v1.Kv/BatchPut", 1, 10).await.is_none());
     }
 }

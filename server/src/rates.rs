@@ -8,10 +8,7 @@ use std::num::NonZeroU32;
 use serde::{Deserialize, Serialize};
 use vmemkv_proto::ApiError;
 use vmemkv_proto::convert::KeyRange;
-use vmemkv_secure::Pace;
-
-/// Parts of a scan that a second's worth of entries makes.
-const PARTS_PER_S: u32 = 10;
+use vmemkv_secure::{Pace, Turn};
 
 /// A limit of what is done with some keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,29 +42,36 @@ impl Rates {
         self.call(|keys| keys.overlaps(range)).await
     }
 
-    /// Waits until a stream may have these keys, for as long as that takes.
-    pub(crate) async fn frame<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone) {
-        for (range, pace) in &self.0 {
+    /// When a stream may have these keys, however long it is until then.
+    pub(crate) fn frame<'k>(&self, keys: &(impl Iterator<Item = &'k [u8]> + Clone)) -> Turns<'_> {
+        let turns = self.0.iter().filter_map(|(range, pace)| {
             let count = keys.clone().filter(|key| range.contains(key)).count();
-            if count > 0 {
-                pace.frame(count).await;
-            }
-        }
-    }
-
-    /// Most entries that a scan of this range is to take at once: whoever comes behind waits for them.
-    pub(crate) fn entries_at_once(&self, range: &KeyRange) -> u64 {
-        let touched = self.0.iter().filter(|(keys, _)| keys.overlaps(range));
-        let slowest = touched.map(|(_, pace)| pace.per_s().get()).min();
-        slowest.map_or(u64::MAX, |per_s| per_s.div_ceil(PARTS_PER_S).into())
+            (count > 0).then(|| pace.frame(count))
+        });
+        Turns(turns.collect())
     }
 
     async fn call(&self, counts: impl Fn(&KeyRange) -> bool) -> Result<(), ApiError> {
-        for (keys, pace) in &self.0 {
-            if counts(keys) {
-                pace.call().await?;
-            }
-        }
+        let turns = self.0.iter().filter(|(keys, _)| counts(keys)).map(|(_, pace)| pace.call());
+        let turns = Turns(turns.collect::<Result<_, _>>()?);
+        turns.wait().await;
         Ok(())
+    }
+}
+
+/// A turn at each prefix that counts.
+pub(crate) struct Turns<'a>(Vec<Turn<'a>>);
+
+impl Turns<'_> {
+    /// Whether there is nothing to wait for.
+    pub(crate) fn are_now(&self) -> bool {
+        self.0.iter().all(Turn::is_now)
+    }
+
+    /// Waits for all of them.
+    pub(crate) async fn wait(self) {
+        for turn in self.0 {
+            turn.wait().await;
+        }
     }
 }

@@ -2,18 +2,22 @@
 
 use std::time::{Duration, Instant};
 
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::{ErrorKind, v1};
-use vmemkv_server::PrefixRate;
+use vmemkv_secure::{AuthSettings, new_token, sha256_of};
+use vmemkv_server::{PrefixRate, Server};
 
-use crate::harness::{Fixture, error, fill, get, put};
+use crate::fake_router::FakeRouter;
+use crate::harness::{Fixture, channel, config, error, eventually, fill, get, put, put_operation};
+
+fn hot(operations_per_s: u32) -> PrefixRate {
+    PrefixRate { prefix: "hot".into(), operations_per_s: operations_per_s.try_into().unwrap() }
+}
 
 async fn limited_to(operations_per_s: u32) -> Fixture {
-    let operations_per_s = operations_per_s.try_into().unwrap();
-    let rate = PrefixRate { prefix: "hot".into(), operations_per_s };
-    Fixture::configured(|config| config.limits.prefixes = vec![rate]).await
+    Fixture::configured(|config| config.limits.prefixes = vec![hot(operations_per_s)]).await
 }
 
 /// Every single call about the keys that begin so.
@@ -72,10 +76,60 @@ async fn streams_are_slowed_to_the_rate() {
     assert!(is_behind(1500));
     let scan = v1::ScanRequest { limit: 500, ..Default::default() };
     let mut parts = client.scan(scan).await.unwrap().into_inner();
-    for sent in (2000..2500).step_by(100) {
-        assert_eq!(parts.message().await.unwrap().unwrap().entries.len(), 100);
-        assert!(is_behind(sent));
+    let mut entries = 0;
+    while let Some(part) = parts.message().await.unwrap() {
+        entries += part.entries.len() as u64;
+        assert!(is_behind(2000 + entries - 1));
     }
+    assert_eq!(entries, 500);
     client.get(get("hot00001")).await.unwrap();
     assert!(is_behind(2500));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frame_whose_caller_leaves_is_neither_done_nor_counted() {
+    let fixture = limited_to(1).await;
+    let mut client = fixture.client().await;
+    fill(&mut client, "hot", 1000, 1).await;
+    let asker = client.clone();
+    let wait_s = async || error(asker.clone().get(get("hot")).await).retry_after_ms.unwrap() / 1000;
+    let operations = vec![put_operation("hot", "late"); 1000];
+    let frame = v1::BatchPutRequest { operations, ..Default::default() };
+    let answers = client.batch_put(tokio_stream::iter([frame])).await.unwrap();
+    eventually(async || wait_s().await > 1000).await;
+    drop(answers);
+    eventually(async || wait_s().await < 1000).await;
+    assert_eq!(fixture.metric("vmemkv_rpc_stopped_by_caller_total").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_a_token_is_not_good_for_use_up_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (tokens, own) = (dir.path().join("tokens.toml"), dir.path().join("own.token"));
+    let (cluster, other) = (new_token().unwrap(), new_token().unwrap());
+    let entry = |name, token, grant| {
+        let sum = sha256_of(token);
+        format!("[[tokens]]\nname = '{name}'\nsha256 = '{sum}'\ngrants = [{{ {grant} }}]\n")
+    };
+    let known = entry("cluster", &cluster, "role = 'cluster'")
+        + &entry("other", &other, "role = 'read', prefix = 'cold'");
+    std::fs::write(&tokens, known).unwrap();
+    std::fs::write(&own, &cluster).unwrap();
+    let router = FakeRouter::start(&[(1, "", "")]).await;
+    let mut config = config(dir.path(), &router);
+    config.limits.prefixes = vec![hot(1)];
+    config.auth = AuthSettings { tokens: Some(tokens), own_token: Some(own) };
+    let server = Server::start(config).await.unwrap();
+    let mut client = KvClient::new(channel(&server).await);
+    eventually(async || client.clone().get(shown(&cluster, get("cold"))).await.is_ok()).await;
+    let frame = v1::BatchGetRequest { keys: vec!["hot".into(); 4000], ..Default::default() };
+    let answers = client.batch_get(shown(&other, tokio_stream::iter([frame]))).await;
+    assert!(answers.unwrap().into_inner().message().await.unwrap().is_some());
+    client.get(shown(&cluster, get("hot"))).await.unwrap();
+}
+
+fn shown<T>(token: &str, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+    request
 }

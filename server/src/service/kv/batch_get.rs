@@ -41,6 +41,8 @@ pub(super) fn serve(caller: Caller, frames: Streaming<v1::BatchGetRequest>) -> O
 }
 
 impl Frame for v1::BatchGetRequest {
+    const ROLE: Role = Role::Read;
+
     fn check(&self) -> Result<(), ApiError> {
         check_batch_get(self)
     }

@@ -19,7 +19,7 @@ use vmemkv_proto::convert::Write;
 use vmemkv_proto::limits::ANSWER_TARGET_BYTES;
 use vmemkv_proto::v1::batch_put_result;
 use vmemkv_proto::{ApiError, v1};
-use vmemkv_secure::Access;
+use vmemkv_secure::{Access, Role};
 use vmemkv_trace::Trace;
 
 use super::caller::{Caller, Gone, Stop};
@@ -45,6 +45,8 @@ pub(super) fn serve(
 }
 
 impl Frame for v1::BatchPutRequest {
+    const ROLE: Role = Role::Write;
+
     fn check(&self) -> Result<(), ApiError> {
         check_batch_put(self)
     }

@@ -75,6 +75,19 @@ impl Caller {
         }
     }
 
+    /// The same for a wait that is of no use once nobody listens at `out`.
+    pub(super) async fn while_listening<T>(
+        &self,
+        out: &Sender<T>,
+        wait: impl Future<Output = ()>,
+    ) -> Result<(), Stop> {
+        tokio::select! {
+            biased;
+            waited = self.unless_stopped(wait) => Ok(waited?),
+            () = out.closed() => Err(Stop::Gone),
+        }
+    }
+
     /// Whether to go on between two parts of the work.
     pub(super) fn check(&self) -> Result<(), ApiError> {
         if self.deadline.has_passed() {

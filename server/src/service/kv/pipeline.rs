@@ -17,11 +17,15 @@ use futures::{FutureExt as _, Stream, poll};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tonic::{Status, Streaming};
 use vmemkv_proto::ApiError;
+use vmemkv_secure::Role;
 
 use super::caller::{Caller, Stop};
 
 /// A frame of a batch.
 pub(super) trait Frame: Send + Sync + 'static {
+    /// What its caller needs for its keys.
+    const ROLE: Role;
+
     /// Refuses it as a whole, before anything is done with it.
     fn check(&self) -> Result<(), ApiError>;
     /// One for each operation.
@@ -109,11 +113,13 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
         }
         let admitted = match checked {
             // The frames behind it wait in the transport meanwhile.
-            Ok(()) => caller.unless_stopped(pace(&caller, &frame)).await,
-            Err(error) => Err(error),
+            Ok(()) => caller.while_listening(&order, pace(&caller, &frame)).await,
+            Err(error) => Err(error.into()),
         };
-        if let Err(error) = admitted {
-            return caller.fail(&out, &error).await;
+        match admitted {
+            Ok(()) => {}
+            Err(Stop::Gone) => return caller.count_gone(),
+            Err(Stop::Failed(error)) => return caller.fail(&out, &error).await,
         }
         let first = begin(caller.clone(), frame, out.clone());
         match AssertUnwindSafe(first).catch_unwind().await {
@@ -137,9 +143,11 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
 }
 
 /// Waits until the caller's token, and the prefixes of the keys, are good for a frame.
-async fn pace(caller: &Caller, frame: &impl Frame) {
+async fn pace<F: Frame>(caller: &Caller, frame: &F) {
     caller.access.pace(frame.keys().len()).await;
-    caller.node.rates.frame(frame.keys()).await;
+    // Who may not have a key uses up nothing of those who may.
+    let allowed = frame.keys().filter(|key| caller.access.key(F::ROLE, key).is_ok());
+    caller.node.rates.frame(&allowed).wait().await;
 }
 
 /// Runs `work`; if it panics, the stream behind `out` ends with an error, not in silence.

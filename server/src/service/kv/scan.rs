@@ -5,6 +5,7 @@
 //! admitted anew; `covered_to` of each message is where a caller may go on.
 
 use std::num::NonZeroU64;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::mpsc::{self, Permit, Sender};
@@ -99,7 +100,7 @@ impl ScanRun {
         out: &Sender<Result<T, Status>>,
         message: impl Fn(ScanPart) -> T,
     ) -> Result<(), Stop> {
-        let mut timed = None;
+        let (mut timed, node) = (None, Arc::clone(&self.caller.node));
         loop {
             let mut permit = self.room(out).await?;
             // Not before: the first place may be that of a slow reader's other scans.
@@ -110,19 +111,23 @@ impl ScanRun {
                 self.next_chunk().await?
             };
             timed.answered();
-            let keys = chunk.entries.iter().map(key_of_entry);
-            self.caller.unless_stopped(self.caller.node.rates.frame(keys)).await?;
             let mut part = Vec::new();
             let mut bytes = 0;
             for ((key, value), expiry_ms) in chunk.entries.into_iter().zip(expiries) {
                 let size = key.len() + value.len() + ENTRY_OVERHEAD_BYTES;
-                if !part.is_empty() && bytes + size > ANSWER_TARGET_BYTES {
+                let turns = node.rates.frame(&std::iter::once(&key[..]));
+                if !part.is_empty() && (bytes + size > ANSWER_TARGET_BYTES || !turns.are_now()) {
                     let entries = std::mem::take(&mut part);
                     let covered_to = self.behind(&entries);
                     self.advance(&covered_to);
                     permit.send(Ok(message(ScanPart { entries, covered_to, done: false })));
                     permit = self.room(out).await?;
                     bytes = 0;
+                }
+                if turns.are_now() {
+                    turns.wait().await;
+                } else {
+                    self.caller.while_listening(out, turns.wait()).await?;
                 }
                 bytes += size;
                 part.push(v1::Entry { key: key.into(), value: value.into(), expiry_ms });
@@ -154,7 +159,6 @@ impl ScanRun {
         let admission = node.ownership.admit_range(&self.rest, self.scan.route.as_ref())?;
         let engine = node.engine()?;
         let limit = self.left.unwrap_or(u64::MAX).min(CHUNK_ENTRIES_MAX);
-        let limit = limit.min(node.rates.entries_at_once(&self.rest));
         let options = ScanOptions {
             range: engine_range(&self.rest),
             reverse: self.scan.reverse,
@@ -220,10 +224,6 @@ impl ScanRun {
         };
         *covered_to != before
     }
-}
-
-fn key_of_entry((key, _): &(Vec<u8>, Vec<u8>)) -> &[u8] {
-    key
 }
 
 /// The range as the engine has it.
