@@ -71,6 +71,12 @@ fn a_run_goes_on_where_the_last_one_ended_and_a_loss_is_told() {
     assert!(!said.contains("cell 1 of"), "nothing is missing: {said}");
     assert_eq!(read(&results), first);
 
+    let fewer = CELLS.replace("--rounds 2 --stores vmemkv,vmemkv:bf", "--rounds 3 --stores vmemkv");
+    let mut run = Command::new(env!("CARGO_BIN_EXE_vmemkv-bench"));
+    let refused = run.args(fewer.split_whitespace()).current_dir(&dir).output().expect("start");
+    assert!(String::from_utf8_lossy(&refused.stdout).contains("with vmemkv:bf too"));
+    assert_eq!(read(&results), first, "a store's figures are not given up unasked");
+
     // A store that was measured elsewhere, a hundred times as fast.
     let mut foreign = first.clone();
     let stores = foreign["cells"][0]["stores"].as_array_mut().expect("stores");

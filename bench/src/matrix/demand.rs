@@ -20,12 +20,9 @@ pub(super) struct Demand<'a> {
 impl Demand<'_> {
     /// The cell of the results that meets it.
     pub(super) fn find<'r>(&self, results: &'r Results) -> Option<&'r MeasuredCell> {
-        let Cell { flavour, scenario, workload, threads, records, seconds, .. } = *self.cell;
-        let (flavour, scenario, workload) = (name(flavour), name(scenario), name(workload));
-        results.cells.iter().find(|known| {
-            known.key() == (&*flavour, &*scenario, &*workload, threads)
-                && known.records == records
-                && known.seconds >= seconds
+        results.cell(self.cell).filter(|known| {
+            known.records == self.cell.records
+                && known.seconds >= self.cell.seconds
                 && (!self.anew || known.origin.commit == COMMIT)
                 && self
                     .stores

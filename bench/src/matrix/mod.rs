@@ -141,16 +141,12 @@ pub(crate) fn run(arguments: &MatrixArguments) -> Result<bool> {
         environment,
         ends: arguments.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes)),
         results,
+        foreign,
         measured,
         left: 0,
         problems: Vec::new(),
     };
     run.cells()?;
-    // Once more: a cell that was measured has taken the place of what was merged into it.
-    for one in foreign {
-        run.results.merge(one);
-    }
-    run.results.write(&arguments.out)?;
     if arguments.is_everything() {
         run.others()?;
     }
@@ -232,6 +228,8 @@ struct Run<'a> {
     /// Nothing begins afterwards.
     ends: Option<Instant>,
     results: Results,
+    /// Those of `--merge`.
+    foreign: Vec<Results>,
     measured: usize,
     left: usize,
     problems: Vec<String>,
@@ -292,10 +290,33 @@ impl Run<'_> {
             }
         }
         self.measured += 1;
+        // It has taken the place of what was merged into it.
+        for foreign in &self.foreign {
+            self.results.merge(foreign.clone());
+        }
         self.results.write(&self.arguments.out)
     }
 
+    /// Refuses to replace a cell by one that lacks a store: its figures may have taken hours.
+    fn check_nothing_is_lost(&self, cell: &Cell) -> Result<()> {
+        let names = |results: &Results| -> Vec<String> {
+            let stores = results.cell(cell).into_iter().flat_map(|known| &known.stores);
+            stores.map(|store| format!("{}:{}", store.store, store.config)).collect()
+        };
+        let mut lost = names(&self.results);
+        let measured = self.contestants.iter().map(Contestant::full_name);
+        let kept: Vec<_> = measured.chain(self.foreign.iter().flat_map(names)).collect();
+        lost.retain(|name| !kept.contains(name));
+        ensure!(
+            lost.is_empty() || self.arguments.anew,
+            "the results have it with {} too: name them, or another --out, or give them up by --anew",
+            lost.join(", ")
+        );
+        Ok(())
+    }
+
     fn compared(&mut self, cell: &Cell) -> Result<MeasuredCell> {
+        self.check_nothing_is_lost(cell)?;
         let Self { arguments, dir, .. } = &*self;
         let comparison = Comparison {
             cell: *cell,

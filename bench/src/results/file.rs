@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use super::{Environment, FORMAT, MeasuredCell, OtherResult, Results};
+use crate::workload::{Cell, name};
 
 impl Results {
     /// Without any result.
@@ -84,6 +85,15 @@ impl Results {
             self.environments.push(environment);
             self.environments.len() - 1
         })
+    }
+
+    /// What was measured at the place of `cell` in the matrix.
+    pub(crate) fn cell(&self, cell: &Cell) -> Option<&MeasuredCell> {
+        let [flavour, scenario, workload] =
+            [name(cell.flavour), name(cell.scenario), name(cell.workload)];
+        self.cells
+            .iter()
+            .find(|known| known.key() == (&*flavour, &*scenario, &*workload, cell.threads))
     }
 
     /// Adds a cell, in place of what was measured of it before.

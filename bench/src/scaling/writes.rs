@@ -23,11 +23,14 @@ pub(super) fn measure(rounds: &Rounds<'_>) -> Result<Vec<Figure>> {
         Figure::new("1kb-mem insert, 1 thread: median over that", alone_us / sync_us)
             .at_most(OVER_A_SYNC),
     ];
-    let mut with_fewer = 0.0;
+    let mut with_fewer = None;
     for (threads, windows) in THREADS.into_iter().zip(windows) {
         let (title, rate) = (format!("1kb-mem insert by {threads}"), windows.ops_per_s());
-        figures.push(Figure::new(format!("{title}: a second"), rate).at_least(with_fewer));
-        with_fewer = rate;
+        let figure = Figure::new(format!("{title}: a second"), rate);
+        figures.push(match with_fewer.replace(rate) {
+            Some(least) => figure.at_least(least),
+            None => figure,
+        });
         let limit = Physical::measure(&Cell { threads, ..cell }, &rounds.scratch)?;
         if let Some(Physical::Writes(most)) = limit {
             figures.push(Figure::new(format!("{title}: share of the disk's limit"), rate / most));
