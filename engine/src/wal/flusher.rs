@@ -102,6 +102,7 @@ impl Flusher {
                             || self.is_drained()
                             || self.is_sync_due()
                     };
+                    shared.spin.linger(work);
                     shared.parker.sleep_unless(work, || self.sync_due_in());
                 }
                 Ok(Round::Poisoned) => return,
@@ -182,6 +183,7 @@ impl Flusher {
         // Those of this group, who write again, and those who came meanwhile. Before the first of them
         // wakes up: who has written again already would count twice, and the next group wait for nobody.
         self.group_delay.wrote(records + self.published(u64::MAX).1, sync_time);
+        self.shared.spin.wrote(self.group_delay.expected(), sync_time);
         if !self.tell() {
             return Ok(Round::Poisoned);
         }

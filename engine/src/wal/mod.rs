@@ -19,7 +19,7 @@
 //! `record` framing and checksums, `encode`, `decode` bodies, `segment` files and their header
 //! `ring` memory, `space` waiting for it, `room` the same on the disk, `reservation` permit,
 //! reserve, publish, `shard_records` splits and merges, `move_records` moves of shards, `past_record` what they took before,
-//! `reference` values that are in the value log only, `parker`, `flusher` the thread, `sync_time` when it syncs, `commit` waiters, `retention` live and free
+//! `reference` values that are in the value log only, `parker`, `flusher` the thread, `sync_time` when it syncs, `commit` waiters, `spin` who stays awake, `retention` live and free
 //! segments, `reader` streaming, `walk` the torn-tail rule, `replay`, `reopen` recovery,
 //! `extract` a copy of a part, `inspect` reading only, `repair` giving up the end of a damaged log.
 
@@ -48,6 +48,7 @@ mod room;
 mod segment;
 mod shard_records;
 mod space;
+mod spin;
 mod sync_time;
 mod walk;
 
@@ -86,6 +87,7 @@ use retention::Segments;
 use ring::Ring;
 use room::Room;
 use space::Space;
+use spin::Spin;
 
 pub(crate) use commit::Callback;
 pub(crate) use decode::{BodyView, OpView, RecordView, SectionView, Sections};
@@ -123,6 +125,7 @@ struct Shared {
     /// How many threads wait for the disk itself while writes do not. Relaxed: the parker's fences order it.
     syncs_asked: AtomicU64,
     parker: Parker,
+    spin: Spin,
     segments: Segments,
     room: Room,
     sync_values: SyncValues,
@@ -181,6 +184,7 @@ impl Wal {
             durability,
             syncs_asked: AtomicU64::new(0),
             parker: Parker::default(),
+            spin: Spin::new(),
             segments,
             room,
             sync_values,
@@ -233,6 +237,7 @@ impl Wal {
     /// [`wait`](Self::wait).
     pub(crate) fn wait_acknowledged(&self, lsn: Lsn) -> Result<()> {
         self.check_reserved(lsn)?;
+        self.shared.spin.wait(|| self.acknowledged_lsn() >= lsn);
         self.shared.acknowledged().wait(lsn.0)
     }
 

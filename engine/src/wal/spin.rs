@@ -1,0 +1,144 @@
+//! [`Spin`]: one or two writers and the flusher stay awake for each other.
+//!
+//! To wake a thread on an idle processor takes a third of a fast sync, and a lone writer pays for two: the flusher's
+//! and its own. With many writers a group shares them, and the processors have better things to do.
+//!
+//! Invariants: only a hint: whoever spins in vain sleeps as it would have; nobody spins for a slow disk; a spinning
+//! thread lets others have its processor, and once one has kept it, nobody spins for [`BUSY_GROUPS`].
+
+use std::time::{Duration, Instant};
+
+use crate::sync::primitives::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::sync::primitives::thread::{available_parallelism, yield_now};
+
+/// Most writers of a group that spin.
+const MOST_WRITERS: u64 = 2;
+/// Beside a longer sync the wake-ups do not count.
+const LONGEST_SYNC: Duration = Duration::from_micros(300);
+/// How long the flusher waits for a writer that it has just acknowledged.
+const LINGER: Duration = Duration::from_micros(50);
+/// Longer than the flusher needs a processor, shorter than the scheduler lends one to who has work.
+const KEPT: Duration = Duration::from_micros(500);
+/// Groups without spinning then: a trial costs a writer some milliseconds.
+const BUSY_GROUPS: u64 = 1024;
+
+/// What writers and the flusher know of each other. All is relaxed: it orders nothing.
+pub(super) struct Spin {
+    most_writers: u64,
+    /// How long a writer spins; 0: not at all.
+    patience_ns: AtomicU64,
+    /// A writer has spun since the flusher last lingered.
+    has_spun: AtomicBool,
+    /// Groups that are left until the processors are tried again.
+    busy_groups: AtomicU64,
+}
+
+impl Spin {
+    /// For this machine. The explorer's schedules must not depend on a clock.
+    pub(super) fn new() -> Self {
+        let has_company = available_parallelism().is_ok_and(|cores| cores.get() > 1);
+        Self::of(if has_company && !cfg!(shuttle) { MOST_WRITERS } else { 0 })
+    }
+
+    fn of(most_writers: u64) -> Self {
+        Self {
+            most_writers,
+            patience_ns: AtomicU64::new(0),
+            has_spun: AtomicBool::new(false),
+            busy_groups: AtomicU64::new(0),
+        }
+    }
+
+    /// The flusher has written a group, and expects so many writers in the next one.
+    pub(super) fn wrote(&self, writers: u64, sync: Duration) {
+        let is_busy = self.busy_groups.load(Ordering::Relaxed) > 0;
+        if is_busy {
+            // Nobody else lowers it.
+            self.busy_groups.fetch_sub(1, Ordering::Relaxed);
+        }
+        let pays = !is_busy && (1..=self.most_writers).contains(&writers) && sync <= LONGEST_SYNC;
+        let patience = if pays { 2 * sync } else { Duration::ZERO };
+        self.patience_ns.store(patience.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    /// A writer waits for its group without sleeping, for a while, if that pays.
+    pub(super) fn wait(&self, is_done: impl Fn() -> bool) {
+        let patience_ns = self.patience_ns.load(Ordering::Relaxed);
+        if patience_ns > 0 && !is_done() {
+            self.has_spun.store(true, Ordering::Relaxed);
+            self.until(Duration::from_nanos(patience_ns), is_done);
+        }
+    }
+
+    /// The flusher waits likewise for the next record of a writer that is awake.
+    pub(super) fn linger(&self, has_work: impl Fn() -> bool) {
+        if self.has_spun.swap(false, Ordering::Relaxed) {
+            self.until(LINGER, has_work);
+        }
+    }
+
+    fn until(&self, patience: Duration, is_done: impl Fn() -> bool) {
+        let began = Instant::now();
+        let mut looked = Duration::ZERO;
+        while looked < patience && !is_done() {
+            yield_now();
+            let before = std::mem::replace(&mut looked, began.elapsed());
+            if looked - before > KEPT {
+                self.back_off();
+            }
+        }
+    }
+
+    fn back_off(&self) {
+        self.busy_groups.store(BUSY_GROUPS, Ordering::Relaxed);
+        self.patience_ns.store(0, Ordering::Relaxed);
+        self.has_spun.store(false, Ordering::Relaxed);
+    }
+}
+
+#[cfg(all(test, not(shuttle)))]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    const SYNC: Duration = Duration::from_micros(150);
+
+    /// Whether a writer, and then the flusher, look for what is there at the second look.
+    fn who_spins(spin: &Spin) -> [bool; 2] {
+        let looks = Cell::new(0);
+        let is_done = || looks.replace(looks.get() + 1) > 0;
+        spin.wait(is_done);
+        let writer = looks.replace(1) > 0;
+        spin.linger(is_done);
+        [writer, looks.get() > 1]
+    }
+
+    #[test]
+    fn few_writers_of_a_fast_disk_spin_and_the_flusher_only_for_them() {
+        let after = |writers, sync| {
+            let spin = Spin::of(MOST_WRITERS);
+            spin.wrote(writers, sync);
+            who_spins(&spin)
+        };
+        assert_eq!([after(1, SYNC), after(2, SYNC)], [[true; 2]; 2]);
+        assert_eq!(after(3, SYNC), [false; 2]);
+        assert_eq!(after(1, Duration::from_millis(5)), [false; 2], "a slow disk");
+        assert_eq!(after(1, Duration::ZERO), [false; 2], "no sync");
+    }
+
+    #[test]
+    fn a_spin_ends_and_a_processor_that_was_kept_ends_all_for_a_while() {
+        let spin = Spin::of(MOST_WRITERS);
+        spin.wrote(1, SYNC);
+        spin.wait(|| {
+            std::thread::sleep(2 * KEPT);
+            false
+        });
+        for _ in 0..=BUSY_GROUPS {
+            assert_eq!(who_spins(&spin), [false; 2]);
+            spin.wrote(1, SYNC);
+        }
+        assert_eq!(who_spins(&spin), [true; 2]);
+    }
+}
