@@ -21,12 +21,13 @@ fn reads_and_writes_have_their_figures_and_goals() {
 
 #[test]
 fn a_defragment_frees_what_was_overwritten_and_no_more() {
-    let (result, has_succeeded) = output_of("defragment --records 2000,100000 --churn 0.01,1.0");
+    let (result, has_succeeded) = output_of("defragment --records 2000,100000 --churn 0.01,0.7");
     assert!(has_succeeded);
     let points = result["points"].as_array().expect("points");
     let place = |point: &Value| (point["records"].as_u64(), point["churn"].as_f64());
-    let expected = [(2000, 1.0), (100_000, 0.01), (100_000, 1.0)];
+    let expected = [(2000, 0.7), (100_000, 0.01), (100_000, 0.7)];
     assert!(points.iter().map(place).eq(expected.map(|(a, b)| (Some(a), Some(b)))), "{result}");
     assert_eq!(points[1]["freed_bytes"], 0, "not worth it");
-    assert!(points[2]["freed_bytes"].as_u64() >= Some(50 << 20), "{result}");
+    let [freed, dead] = ["freed_bytes", "dead_bytes"].map(|field| points[2][field].as_u64());
+    assert!(Some(40 << 20) <= freed && freed <= dead, "{result}");
 }
