@@ -188,6 +188,9 @@ impl From<ApiError> for Failure {
             Code::DeadlineExceeded => {
                 "raise --timeout; whether a write was stored is unknown, so read it back"
             }
+            Code::ResourceExhausted if error.message.contains("operations a second") => {
+                "slow down, or raise `operations_per_s` of that token or prefix"
+            }
             Code::ResourceExhausted => {
                 "`vmemkv node stats` shows disk and memory; free some, or retry later"
             }
@@ -274,6 +277,14 @@ mod tests {
         };
         assert!(told(Kind::WrongShard).contains("7400"), "{}", told(Kind::WrongShard));
         assert!(!told(Kind::NotServing).contains("7400"));
+    }
+
+    #[test]
+    fn a_rate_is_not_mended_by_more_disk() {
+        let pace = vmemkv_secure::Pace::new("it".into(), std::num::NonZeroU32::MIN);
+        let _an_hour = pace.frame(3600);
+        let refused = Failure::from(pace.call().err().unwrap());
+        assert!(refused.to_text().contains("operations_per_s"), "{refused}");
     }
 
     #[test]
