@@ -12,8 +12,11 @@ use crate::workload::{After, name};
 const INTRODUCTION: &str = "\
 # The engine beside its goals
 
-Made by `vmemkv-bench report --goals`. A cell has vmemkv's rate over that of the fastest `seed` rival, the goal for it in
-brackets, and the rate over that of the fastest `tuned` rival ([the two configurations](rivals.md)). **Bold** falls short.
+Made by `vmemkv-bench report --goals` from a results file, which has the machine, sizes and rounds of each cell. The goals are
+the project's own: a little above the best that the reports of the C++ engine show, and 1 for keys in random order (flavour `field`).
+
+A cell has vmemkv's rate over that of the fastest `seed` rival, the goal for it in
+brackets, and the rate over that of the fastest `tuned` rival (`docs/benchmarks/rivals.md` has the two configurations). **Bold** falls short.
 \"At the limit\": ours and the rival both reach 85 % of what the disk does without a store, which stands in for the goal.
 ";
 

@@ -9,7 +9,7 @@ pub(crate) mod page_cache;
 pub(crate) mod swap;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::os::unix::process::ExitStatusExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -114,6 +114,11 @@ impl Measured {
         if let Some(limits) = &limits {
             command.arg("--cgroup").arg(limits.cgroup.path());
         }
+        if matches!(task, Task::Cell { .. }) {
+            // It is stopped in turns. When the shell of a run ends, the kernel hangs up on a group with stopped
+            // members, and lets them all go on.
+            command.process_group(0);
+        }
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -126,6 +131,10 @@ impl Measured {
 
     /// The next answer; an error if the process ended instead.
     pub(crate) fn answer<T: DeserializeOwned>(&mut self) -> Result<T> {
+        // Ctrl-C does not reach one that has a group of its own.
+        while !self.answers_within(LOOK_EVERY) {
+            check_interrupt()?;
+        }
         let mut line = String::new();
         self.output.read_line(&mut line).context("read from the measured process")?;
         if line.is_empty() {
@@ -303,7 +312,7 @@ pub(crate) fn check_interrupt() -> Result<()> {
     Ok(())
 }
 
-/// Ctrl-C goes to the whole process group: the measured processes end, and from now on this one only notes it, to
+/// Ctrl-C goes to the whole process group: the measured processes in it end, and from now on this one only notes it, to
 /// report that, take back limits and remove copies. Programs that it starts do not inherit that.
 pub(crate) fn note_interrupts() {
     extern "C" fn note(_signal: libc::c_int) {

@@ -26,7 +26,7 @@ const BATCH: u16 = 64;
 
 /// What more threads and batches of keys bring, beside what the machine does without a store.
 ///
-/// The status is 1 when a goal is missed.
+/// Each figure is printed with its goal, if it has one. The status is 1 when a goal is missed.
 #[derive(Args, Debug)]
 pub(crate) struct ScalingArguments {
     /// Only these parts
