@@ -64,7 +64,10 @@ impl ShardTable {
         let start = |number: usize| self.shards[number + 1].range.start.as_slice().cmp(key);
         match self.starts.last_not_greater(key, start) {
             Some(number) => Some(number + 1),
-            None => (self.shards.first()?.range.start.as_slice() <= key).then_some(0),
+            // Not compared if it is empty: `memcmp` takes long over an address at which nothing is.
+            None => {
+                (self.is_whole || self.shards.first()?.range.start.as_slice() <= key).then_some(0)
+            }
         }
     }
 
