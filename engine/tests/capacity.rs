@@ -191,7 +191,11 @@ fn ff29_overwrites_without_end_stay_within_the_capacity() {
                         break engine.wait_durable(written.lsn).unwrap();
                     }
                     Ok(_) => break,
-                    Err(error) => assert_eq!(error.kind(), ErrorKind::DiskFull, "{error}"),
+                    Err(error) => {
+                        assert_eq!(error.kind(), ErrorKind::DiskFull, "{error}");
+                        let is_soon = began.elapsed() < Duration::from_secs(120);
+                        assert!(is_soon, "refused for good: {error}; {:?}", engine.stats());
+                    }
                 }
             }
             longest = longest.max(began.elapsed());

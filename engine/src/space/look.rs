@@ -47,6 +47,8 @@ impl Core {
 
     /// The same for who has the lock. `gives_back`: also removes files that are not worth their blocks.
     pub(super) fn look_holding(&self, last: &mut (Instant, Found), gives_back: bool) -> Found {
+        // First: what is written during a slow look may not be in what it finds.
+        let written = self.written_bytes();
         let space = &self.space;
         let options = &self.store.options;
         let log = &self.store.value_log;
@@ -151,8 +153,8 @@ impl Core {
         space.pause_is_debt.store(is_debt, Ordering::Relaxed);
         space.pause_us.store(pause, Ordering::Relaxed);
         let step = (headroom / 8).max(sizes.wal_segment.min(1 << 20));
-        let next = self.written_bytes().saturating_add(step);
-        space.next_look.store(next, Ordering::Relaxed);
+        space.next_look.store(written.saturating_add(step), Ordering::Relaxed);
+        space.vouched.store(written.saturating_add(beside_reserve / 2), Ordering::Relaxed);
         let stats = DiskStats {
             total_bytes: space.total,
             free_bytes: free,

@@ -1,12 +1,14 @@
 //! Disk space: how much is left, and whether puts are taken.
 //!
 //! Invariants: no put asks the file system; it looks at what was found last, and at most every
-//! [`Space::next_look`] bytes, or every [`AGAIN`] while puts are refused, somebody looks anew. Puts
-//! resume by themselves once enough is left. While space is being reclaimed, puts are slowed down
-//! and not refused.
+//! [`Space::next_look`] bytes, or every [`AGAIN`] while puts are refused, somebody looks anew; puts
+//! that come near the reserve meanwhile wait for what is found. Puts resume by themselves once enough is left.
+//! While space is being reclaimed, puts are slowed down and not refused.
 
 mod log_hold;
 mod look;
+#[cfg(all(test, not(shuttle)))]
+mod look_test;
 mod reserves;
 
 use std::time::{Duration, Instant};
@@ -59,6 +61,8 @@ pub(crate) struct Space {
     pause_is_debt: AtomicBool,
     /// Bytes written (see [`Core::written_bytes`]) at which a put looks again.
     next_look: AtomicU64,
+    /// Bytes written up to which the last look vouches for the reserve.
+    vouched: AtomicU64,
     checkpoint_bytes: AtomicU64,
     /// Bytes of all index files, and of those that hold every entry of a shard.
     index_bytes: AtomicU64,
@@ -93,6 +97,7 @@ impl Space {
             pause_us: 0.into(),
             pause_is_debt: false.into(),
             next_look: 0.into(),
+            vouched: 0.into(),
             checkpoint_bytes: options.checkpoint_wal_bytes.into(),
             index_bytes: 0.into(),
             whole_index_bytes: 0.into(),
@@ -305,10 +310,15 @@ impl Core {
 
     /// Looks at the disk if enough was written since the last time, and nobody else does.
     fn look_if_due(&self) {
-        let is_due = || self.written_bytes() >= self.space.next_look.load(Ordering::Relaxed);
-        if is_due()
-            && let Some(mut last) = self.space.last.try_lock()
-            && is_due()
+        let has_passed = |mark: &AtomicU64| self.written_bytes() >= mark.load(Ordering::Relaxed);
+        let Space { next_look, vouched, last, .. } = &self.space;
+        if !has_passed(next_look) {
+            return;
+        }
+        // Who is looking may have lost its processor. Without the reserve nothing could ever be reclaimed.
+        let last = if has_passed(vouched) { Some(last.lock()) } else { last.try_lock() };
+        if let Some(mut last) = last
+            && has_passed(next_look)
         {
             // Removing files takes milliseconds; in the background somebody looks all the time.
             self.look_holding(&mut last, !self.store.options.background);

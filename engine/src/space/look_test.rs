@@ -1,0 +1,64 @@
+//! Writers beside a job that has lost its processor while it looked at the disk.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::api::Condition;
+use crate::core::Core;
+use crate::error::{ErrorKind, Result};
+use crate::io::OsDisk;
+use crate::io::testing::scratch_dir;
+use crate::jobs::Scheduler;
+use crate::options::Options;
+use crate::recovery;
+
+const KEYS: u64 = 3000;
+
+/// Every third put is of a key that stays, so that no segment dies by itself.
+fn put(core: &Core, turn: u64) -> Result<()> {
+    let key = if turn.is_multiple_of(3) { turn / 3 % KEYS } else { KEYS + turn % 700 };
+    // Another length each time around: not in place.
+    let value = vec![7; 17_000 + (turn / 700 * 64 % 3000) as usize];
+    core.wal.wait(core.put(&key.to_be_bytes(), &value, &Condition::None)?.lsn)
+}
+
+#[test]
+fn writers_leave_the_reserve_alone_while_a_look_is_stuck() {
+    let dir = scratch_dir();
+    let options = Options {
+        capacity_bytes: Some(160 << 20),
+        value_segment_bytes: (8 << 20) + (64 << 10),
+        write_once_bytes: 16 << 10,
+        background: true,
+        ..Options::for_tests()
+    };
+    let core = Arc::new(recovery::open(Arc::new(OsDisk::new(dir.path())), options).unwrap());
+    let reserve = core.look_at_disk().hard_reserve_bytes;
+    let turns = AtomicU64::new(0);
+    let (free, _scheduler) = std::thread::scope(|scope| {
+        let looking = core.space.last.lock();
+        scope.spawn(|| {
+            let mut written_at = Instant::now();
+            while turns.load(Ordering::Relaxed) < 4 * KEYS {
+                match put(&core, turns.load(Ordering::Relaxed)) {
+                    Ok(()) => {
+                        turns.fetch_add(1, Ordering::Relaxed);
+                        written_at = Instant::now();
+                    }
+                    Err(error) => assert_eq!(error.kind(), ErrorKind::DiskFull, "{error}"),
+                }
+                assert!(written_at.elapsed() < Duration::from_secs(60), "refused for good");
+            }
+        });
+        let mut seen = 0;
+        while seen == 0 || seen != turns.load(Ordering::Relaxed) {
+            seen = turns.load(Ordering::Relaxed);
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        let free = core.disk.free_bytes().unwrap();
+        drop(looking);
+        (free, Scheduler::start(&core).unwrap())
+    });
+    assert!(free >= reserve, "{free} bytes were left of a reserve of {reserve}");
+}
