@@ -83,7 +83,9 @@ impl KeyRange {
 
     /// The keys that are in both ranges. May be [empty](Self::is_empty).
     pub fn intersect(&self, other: &KeyRange) -> KeyRange {
-        let start = (&self.start).max(&other.start);
+        // An empty bound is not compared: `memcmp` takes long over an address at which nothing is.
+        let start =
+            if other.start.is_empty() { &self.start } else { (&self.start).max(&other.start) };
         let end = match (self.end.is_empty(), other.end.is_empty()) {
             (true, _) => &other.end,
             (_, true) => &self.end,

@@ -16,7 +16,7 @@ use crate::types::KeyRange;
 use crate::value_log::{Location, WINDOW_RECORD_BYTES};
 
 /// Entries that a scan looks ahead: a drive of a server answers so many reads at once, and more.
-const MOST_ENTRIES: usize = 32;
+const MOST_ENTRIES: usize = 128;
 /// Bytes of the values that are asked for at once.
 const MOST_BYTES: u64 = 1 << 20;
 

@@ -20,7 +20,7 @@ fn put(core: &Core, turn: u64) -> Result<()> {
     let key = if turn.is_multiple_of(3) { turn / 3 % KEYS } else { KEYS + turn % 700 };
     // Another length each time around: not in place.
     let value = vec![7; 17_000 + (turn / 700 * 64 % 3000) as usize];
-    core.wal.wait(core.put(&key.to_be_bytes(), &value, &Condition::None)?.lsn)
+    core.wal.wait(core.put(&key.to_le_bytes(), &value, &Condition::None)?.lsn)
 }
 
 #[test]

@@ -4,8 +4,9 @@
 //! and its own. With many writers a group shares them, and the processors have better things to do.
 //!
 //! Invariants: only a hint: whoever spins in vain sleeps as it would have; nobody spins for a slow disk; a spinning
-//! thread lets others have its processor, and once one has kept it, nobody spins for [`BUSY_GROUPS`].
+//! thread lets others have its processor, and once one has kept it, nobody spins for some [`BUSY_GROUPS`].
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use crate::sync::primitives::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,8 +20,9 @@ const LONGEST_SYNC: Duration = Duration::from_micros(300);
 const LINGER: Duration = Duration::from_micros(50);
 /// Longer than the flusher needs a processor, shorter than the scheduler lends one to who has work.
 const KEPT: Duration = Duration::from_micros(500);
-/// Groups without spinning then: a trial costs a writer some milliseconds.
-const BUSY_GROUPS: u64 = 1024;
+/// Groups without spinning then: few after a single hiccup, four times as many each time that it happens again soon, for a
+/// trial costs a writer some milliseconds.
+const BUSY_GROUPS: RangeInclusive<u64> = 16..=1024;
 
 /// What writers and the flusher know of each other. All is relaxed: it orders nothing.
 pub(super) struct Spin {
@@ -31,6 +33,8 @@ pub(super) struct Spin {
     has_spun: AtomicBool,
     /// Groups that are left until the processors are tried again.
     busy_groups: AtomicU64,
+    /// How many they were last, less the groups that were spun for since.
+    last_busy_groups: AtomicU64,
 }
 
 impl Spin {
@@ -46,6 +50,7 @@ impl Spin {
             patience_ns: AtomicU64::new(0),
             has_spun: AtomicBool::new(false),
             busy_groups: AtomicU64::new(0),
+            last_busy_groups: AtomicU64::new(0),
         }
     }
 
@@ -55,6 +60,9 @@ impl Spin {
         if is_busy {
             // Nobody else lowers it.
             self.busy_groups.fetch_sub(1, Ordering::Relaxed);
+        } else {
+            let last = self.last_busy_groups.load(Ordering::Relaxed);
+            self.last_busy_groups.store(last.saturating_sub(1), Ordering::Relaxed);
         }
         let pays = !is_busy && (1..=self.most_writers).contains(&writers) && sync <= LONGEST_SYNC;
         let patience = if pays { 2 * sync } else { Duration::ZERO };
@@ -90,7 +98,12 @@ impl Spin {
     }
 
     fn back_off(&self) {
-        self.busy_groups.store(BUSY_GROUPS, Ordering::Relaxed);
+        if self.busy_groups.load(Ordering::Relaxed) == 0 {
+            let groups = 4 * self.last_busy_groups.load(Ordering::Relaxed);
+            let groups = groups.clamp(*BUSY_GROUPS.start(), *BUSY_GROUPS.end());
+            self.last_busy_groups.store(groups, Ordering::Relaxed);
+            self.busy_groups.store(groups, Ordering::Relaxed);
+        }
         self.patience_ns.store(0, Ordering::Relaxed);
         self.has_spun.store(false, Ordering::Relaxed);
     }
@@ -128,17 +141,21 @@ mod tests {
     }
 
     #[test]
-    fn a_spin_ends_and_a_processor_that_was_kept_ends_all_for_a_while() {
+    fn a_processor_that_was_kept_ends_all_spinning_the_longer_the_more_often() {
         let spin = Spin::of(MOST_WRITERS);
-        spin.wrote(1, SYNC);
-        spin.wait(|| {
-            std::thread::sleep(2 * KEPT);
-            false
-        });
-        for _ in 0..=BUSY_GROUPS {
+        let groups_without = |spun_for| {
+            (0..spun_for).for_each(|_| spin.wrote(1, SYNC));
+            spin.wait(|| {
+                std::thread::sleep(2 * KEPT);
+                false
+            });
+            let is_quiet = |_: &u64| {
+                spin.wrote(1, SYNC);
+                spin.patience_ns.load(Ordering::Relaxed) == 0
+            };
             assert_eq!(who_spins(&spin), [false; 2]);
-            spin.wrote(1, SYNC);
-        }
-        assert_eq!(who_spins(&spin), [true; 2]);
+            (0..).take_while(is_quiet).count()
+        };
+        assert_eq!([1, 0, 0, 0, 0, 2000].map(groups_without), [16, 60, 236, 940, 1024, 16]);
     }
 }
