@@ -1,6 +1,7 @@
 //! What can go wrong, sorted by what the caller should do about it.
 //!
-//! Invariants: a message names the field, file or limit that it is about; bad input, a full disk
+//! Invariants: a message names the field, file or limit that it is about, but no stored key, for it may be
+//! logged; bad input, a full disk
 //! and a broken file are values of this type, never a panic.
 
 use std::fmt;
@@ -84,7 +85,7 @@ impl Error {
         &self.message
     }
 
-    /// The key that it is about, when one entry is damaged or cannot be read: the others are not
+    /// The key that it is about, if any. When one entry is damaged or cannot be read the others are not
     /// affected, and a scan may go on behind it.
     pub fn key(&self) -> Option<&[u8]> {
         self.key.as_deref()

@@ -14,7 +14,6 @@ use crate::identity::read_whole;
 use crate::index::{Slot, SortedRegion, decode, join_chain};
 use crate::io::Disk;
 use crate::opening::Opening;
-use crate::store::escape;
 use crate::sync::primitives::atomic::{AtomicBool, AtomicUsize, Ordering};
 use crate::sync::primitives::thread;
 use crate::tally::{Tally, Values};
@@ -101,8 +100,8 @@ fn load_region(
         if let Slot::Value(at) = slot {
             live_bytes += Location(at).allocated();
             value_log.add_live(Location(at)).map_err(|error| {
-                let what = format!("key \"{}\" in this file or one before: {error}", escape(key));
-                Error::corrupt(&path, 0, what)
+                let what = format!("an entry in this file or one before: {error}");
+                Error::corrupt(&path, 0, what).with_key(key)
             })?;
         }
         entries.next();

@@ -386,8 +386,7 @@ impl Store {
 
 #[cold]
 fn not_held(key: &[u8]) -> Error {
-    let what = format!("no shard of this node holds the key \"{}\"", escape(key));
-    Error::new(ErrorKind::NotServed, what)
+    Error::new(ErrorKind::NotServed, "no shard of this node holds the key").with_key(key)
 }
 
 impl Store {

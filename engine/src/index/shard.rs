@@ -347,11 +347,8 @@ impl Shard {
             return Err(self.busy("is frozen already"));
         }
         if key <= self.range.start.as_slice() || !self.range.contains(key) {
-            return Err(Error::invalid(format!(
-                "split key {} must lie inside {:?}, behind its start",
-                key.escape_ascii(),
-                self.range
-            )));
+            let what = format!("the split key must lie inside shard {}, behind its start", self.id);
+            return Err(Error::invalid(what).with_key(key));
         }
         let child = |id, range| {
             let capacity = next_capacity(&old.active, self.append_capacity);

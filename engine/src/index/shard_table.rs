@@ -32,13 +32,13 @@ impl ShardTable {
     pub(crate) fn new(mut shards: Vec<Arc<Shard>>) -> Result<Self> {
         shards.sort_by(|a, b| a.range.start.cmp(&b.range.start));
         if let Some(shard) = shards.iter().find(|shard| shard.range.is_empty()) {
-            return Err(Error::invalid(format!("range {:?} is empty", shard.range)));
+            return Err(Error::invalid(format!("the range of shard {} is empty", shard.id)));
         }
         for pair in shards.windows(2) {
             if pair[0].range.is_before_end(&pair[1].range.start) {
                 return Err(Error::invalid(format!(
-                    "range {:?} of shard {} overlaps {:?} of shard {}",
-                    pair[1].range, pair[1].id, pair[0].range, pair[0].id
+                    "the range of shard {} overlaps that of shard {}",
+                    pair[1].id, pair[0].id
                 )));
             }
         }

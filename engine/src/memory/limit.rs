@@ -17,8 +17,13 @@ type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
 /// The budget of the indexes of an engine whose rings and buffers take `buffers_bytes`.
 pub(crate) fn default_budget(buffers_bytes: u64) -> u64 {
-    let limit = process_limit(&|path| std::fs::read_to_string(path).ok());
-    limit.map_or(u64::MAX, |limit| budget(limit, buffers_bytes))
+    memory_limit_bytes().map_or(u64::MAX, |limit| budget(limit, buffers_bytes))
+}
+
+/// The memory that this process may take: the least of its control groups (v1 or v2) and the machine. `None` when the
+/// system does not say.
+pub fn memory_limit_bytes() -> Option<u64> {
+    process_limit(&|path| std::fs::read_to_string(path).ok())
 }
 
 /// The indexes' part of `limit` bytes: all but the buffers, the process itself and an eighth for

@@ -14,6 +14,7 @@ use crate::sync::primitives::atomic::{AtomicU64, Ordering};
 pub use allocator::keep_heap_small;
 pub(crate) use allocator::trim_heap;
 pub(crate) use limit::default_budget;
+pub use limit::memory_limit_bytes;
 
 use crate::error::{Error, ErrorKind};
 

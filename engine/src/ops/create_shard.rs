@@ -15,7 +15,7 @@ impl Core {
     /// Makes an empty shard. The same id, range and epoch again is a no-op.
     pub(crate) fn create_shard(&self, id: ShardId, range: &KeyRange, epoch: u64) -> Result<()> {
         if range.is_empty() {
-            return Err(Error::invalid(format!("range {range:?} of shard {id} is empty")));
+            return Err(Error::invalid(format!("the range of shard {id} is empty")));
         }
         for bound in [&range.start, &range.end] {
             if bound.len() > crate::options::MAX_KEY_BYTES + 1 {
@@ -29,8 +29,7 @@ impl Core {
             if shard.id == id && shard.range == *range && shard.epoch() == epoch {
                 return Ok(());
             }
-            let what =
-                format!("shard {id} {range:?} overlaps shard {} {:?}", shard.id, shard.range);
+            let what = format!("the range of shard {id} overlaps that of shard {}", shard.id);
             return Err(Error::invalid(what));
         }
         if table.get(id).is_some() {

@@ -329,7 +329,7 @@ fn check_import(import: &PrepareImport) -> Result<()> {
         return Err(Error::invalid("operation 0 is nobody's: it moves no shard"));
     }
     if range.is_empty() || range.start.len().max(range.end.len()) > MAX_KEY_BYTES + 1 {
-        return Err(Error::invalid(format!("range {range:?} of shard {shard} is none")));
+        return Err(Error::invalid(format!("the range of shard {shard} is none")));
     }
     Ok(())
 }
