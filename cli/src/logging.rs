@@ -22,6 +22,9 @@ struct Log {
     filter: Mutex<String>,
 }
 
+/// The target under which keys are logged.
+const KEYS: &str = "vmemkv_keys";
+
 static LOG: OnceLock<Log> = OnceLock::new();
 
 /// Raft's own library says the same ten times a second while a router is gone; ours says it once.
@@ -91,12 +94,25 @@ fn parse(filter: &str) -> std::result::Result<EnvFilter, String> {
         level @ ("warn" | "error") => format!("{level},{QUIET}"),
         _ => filter.to_owned(),
     };
-    quiet.parse::<EnvFilter>().map_err(|error| format!("{}: {error}", wrong(filter)))
+    // No level brings keys into the log; their own name does.
+    let keys = if filter.contains(KEYS) { String::new() } else { format!(",{KEYS}=off") };
+    (quiet + &keys).parse::<EnvFilter>().map_err(|error| format!("{}: {error}", wrong(filter)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_are_logged_for_who_names_them_only() {
+        let logs_keys = |filter| {
+            let log = Registry::default().with(parse(filter).unwrap());
+            let is_on = || tracing::enabled!(target: KEYS, tracing::Level::DEBUG);
+            tracing::subscriber::with_default(log, is_on)
+        };
+        let filters = ["info", "trace", "info,vmemkv=trace", "info,vmemkv_keys=debug"];
+        assert_eq!(filters.map(logs_keys), [false, false, false, true]);
+    }
 
     #[test]
     fn filters_are_checked() {
@@ -115,6 +131,6 @@ mod tests {
         for level in ["info", "warn", "error"] {
             assert!(parse(level).unwrap().to_string().contains("openraft=off"), "{level}");
         }
-        assert_eq!(parse("h2=debug").unwrap().to_string(), "h2=debug");
+        assert_eq!(parse("h2=debug").unwrap().to_string(), "vmemkv_keys=off,h2=debug");
     }
 }

@@ -18,6 +18,7 @@ use crate::operations::Smallness;
 use crate::raft::RouterAddress;
 use crate::router::Addresses;
 use crate::state::{Restored, hex};
+use crate::transport::MAX_CALLS;
 
 /// The most routers that may be named: five, and one that takes another's place.
 const MAX_ROUTERS: usize = 6;
@@ -87,6 +88,11 @@ pub struct Config {
     pub auth: AuthSettings,
     /// Tell tools by gRPC which services and messages there are.
     pub reflection: bool,
+    /// Serve `grpc.health.v1.Health`. The probes of the HTTP port answer in any case.
+    pub health: bool,
+    /// Most calls under way at the gRPC port; beyond it they get RESOURCE_EXHAUSTED. Single calls, streams of batches,
+    /// watches with scans, and calls of operators and servers each count for themselves.
+    pub max_concurrent_calls: usize,
 }
 
 impl Default for Config {
@@ -116,6 +122,8 @@ impl Default for Config {
             tls: TlsSettings::default(),
             auth: AuthSettings::default(),
             reflection: true,
+            health: true,
+            max_concurrent_calls: MAX_CALLS,
         }
     }
 }
@@ -123,6 +131,9 @@ impl Default for Config {
 impl Config {
     /// Refuses settings that cannot work together.
     pub fn check(&self) -> Result<()> {
+        if self.max_concurrent_calls == 0 {
+            return Err(Error::config("max_concurrent_calls", "must be at least 1"));
+        }
         if self.routers.len() > MAX_ROUTERS {
             let reason = format!("{} are more than {MAX_ROUTERS}", self.routers.len());
             return Err(Error::config("routers", reason));

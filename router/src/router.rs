@@ -12,7 +12,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::service::RoutesBuilder;
 use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
+use tonic_health::pb::health_server::HealthServer;
+use tonic_health::server::{HealthReporter, HealthService};
 use vmemkv_proto::FILE_DESCRIPTOR_SET;
 use vmemkv_proto::internal::v1::control_server::{self, ControlServer};
 use vmemkv_proto::internal::v1::page_server::PageServer;
@@ -128,6 +129,7 @@ pub struct Router {
     addresses: Addresses,
     grace: Duration,
     reflects: bool,
+    tells_health: bool,
     raft: RaftNode,
     control: ControlService,
     leader: Leader,
@@ -159,7 +161,9 @@ impl Router {
             .map_err(|error| Error::config("tls", error.to_string()))?
             .with_auth(&config.auth)
             .map_err(|error| Error::config("auth", error.to_string()))?;
-        let port = Port::bind("gRPC", config.listen)?.speaks(&wire, Door::Clients);
+        let port = Port::bind("gRPC", config.listen)?
+            .speaks(&wire, Door::Clients)
+            .takes(config.max_concurrent_calls);
         let http_port = Port::bind("HTTP", config.http_listen)?.speaks(&wire, Door::Http);
         let raft_port = Port::bind("Raft", config.raft_listen)?.speaks(&wire, Door::Peers);
         let addresses = Addresses {
@@ -197,6 +201,7 @@ impl Router {
             addresses,
             grace: config.grace(),
             reflects: config.reflection,
+            tells_health: config.health,
             control: ControlService::new(raft.clone(), Arc::clone(&monitor), config.heartbeat_ms),
             page: Page::new(view.clone(), leader.clone(), page_clock),
             view,
@@ -378,16 +383,17 @@ impl Router {
         for service in SERVICES.into_iter().chain([""]) {
             self.health.set_service_status(service, ServingStatus::Serving).await;
         }
-        let health = tonic_health::server::HealthService::from_health_reporter(self.health.clone());
-        routes.add_service(
-            tonic_health::pb::health_server::HealthServer::new(health)
-                .max_decoding_message_size(SMALL_MESSAGE_BYTES),
-        );
+        if self.tells_health {
+            let health = HealthService::from_health_reporter(self.health.clone());
+            routes.add_service(
+                HealthServer::new(health).max_decoding_message_size(SMALL_MESSAGE_BYTES),
+            );
+        }
         if self.reflects {
             let failed =
                 |error: tonic_reflection::server::Error| Error::Reflection(error.to_string());
-            let v1 = reflection().build_v1().map_err(failed)?;
-            let v1alpha = reflection().build_v1alpha().map_err(failed)?;
+            let v1 = reflection(self.tells_health).build_v1().map_err(failed)?;
+            let v1alpha = reflection(self.tells_health).build_v1alpha().map_err(failed)?;
             routes
                 .add_service(v1.max_decoding_message_size(SMALL_MESSAGE_BYTES))
                 .add_service(v1alpha.max_decoding_message_size(SMALL_MESSAGE_BYTES));
@@ -409,10 +415,10 @@ fn warn_of_exposure(config: &Config) {
 }
 
 /// Describes what the gRPC port serves, and nothing else that is in the descriptors.
-fn reflection() -> tonic_reflection::server::Builder<'static> {
+fn reflection(tells_health: bool) -> tonic_reflection::server::Builder<'static> {
     let builder = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .with_service_name("grpc.health.v1.Health");
-    SERVICES.into_iter().fold(builder, tonic_reflection::server::Builder::with_service_name)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
+    let services = SERVICES.into_iter().chain(tells_health.then_some("grpc.health.v1.Health"));
+    services.fold(builder, tonic_reflection::server::Builder::with_service_name)
 }

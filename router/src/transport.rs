@@ -16,7 +16,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use vmemkv_proto::limits::{HTTP2_FRAME_BYTES, MAX_MESSAGE_BYTES};
-use vmemkv_secure::{Door, Guard, HttpListener, Wire};
+use vmemkv_secure::{CallPlaces, Door, Guard, HttpListener, Wire};
 use vmemkv_trace::TraceLayer;
 
 use crate::error::{Error, Result};
@@ -30,8 +30,8 @@ pub(crate) const MESSAGE_BYTES: usize = MAX_MESSAGE_BYTES + (1 << 20);
 const BACKLOG: u32 = 1024;
 /// Streams that a connection may have open.
 const MAX_STREAMS: u32 = 1024;
-/// Calls of a connection that have not begun to answer; more are shed.
-const MAX_CALLS: usize = 1024;
+/// Calls of each kind that a port takes at a time, unless it is told.
+pub(crate) const MAX_CALLS: usize = 16_384;
 /// HTTP/2 windows: what a caller may send before it is read.
 const STREAM_WINDOW: u32 = 1 << 20;
 /// So many streams may wait with all that they may send before the others of their connection wait, too.
@@ -50,6 +50,7 @@ pub(crate) struct Port {
     socket: TcpSocket,
     wire: Wire,
     door: Door,
+    calls: usize,
 }
 
 impl Port {
@@ -60,7 +61,8 @@ impl Port {
             socket.set_reuseaddr(true)?;
             socket.bind(address)?;
             let address = socket.local_addr()?;
-            Ok(Self { what, address, socket, wire: Wire::default(), door: Door::Clients })
+            let (wire, door) = (Wire::default(), Door::Clients);
+            Ok(Self { what, address, socket, wire, door, calls: MAX_CALLS })
         };
         bind().map_err(|source| Error::Listen { what, address, source })
     }
@@ -68,6 +70,11 @@ impl Port {
     /// How it speaks; in clear text if nothing is said.
     pub(crate) fn speaks(self, wire: &Wire, door: Door) -> Self {
         Self { wire: wire.clone(), door, ..self }
+    }
+
+    /// How many calls of each kind it takes at a time.
+    pub(crate) fn takes(self, calls: usize) -> Self {
+        Self { calls, ..self }
     }
 
     /// Where it is bound.
@@ -102,7 +109,7 @@ impl Served {
         routes: Routes,
         counts: Arc<MethodCounts>,
     ) -> Result<Self> {
-        let what = port.what;
+        let (what, places) = (port.what, CallPlaces::new(port.calls));
         let (wire, door) = (port.wire.clone(), port.door);
         let judge = wire.judge();
         let incoming = TcpIncoming::from(port.listen()?)
@@ -125,10 +132,8 @@ impl Served {
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
             .max_connection_age(age)
-            .concurrency_limit_per_connection(MAX_CALLS)
-            .load_shed(true)
             .layer(counts.log.clone())
-            .layer(CountLayer { counts })
+            .layer(CountLayer { counts, places })
             .layer(Guard)
             .layer(judge)
             .layer(TraceLayer::new("vmemkv-router"));

@@ -223,3 +223,35 @@ async fn the_log_filter_is_set_by_whoever_started_the_router() {
     assert!(wrong.message().contains("filter"), "{wrong}");
     router.shutdown().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_and_reflection_can_be_switched_off() {
+    let off = |config| Config { health: false, reflection: false, ..config };
+    let router = TestRouter::start_with(off).await;
+    let mut health = HealthClient::new(router.channel.clone());
+    let checked = health.check(HealthCheckRequest::default()).await;
+    let mut tool = ServerReflectionClient::new(router.channel.clone());
+    let reflected = tool.server_reflection_info(tokio_stream::empty()).await;
+    let codes = [checked.unwrap_err().code(), reflected.unwrap_err().code()];
+    assert_eq!(codes, [Code::Unimplemented; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_beyond_the_limit_are_shed_and_operators_get_through() {
+    let one = |config| Config { max_concurrent_calls: 1, ..config };
+    let router = TestRouter::start_with(one).await;
+    let open = async || {
+        let mut client = v1::kv_client::KvClient::new(router.channel.clone());
+        let (frames, requests) = tokio::sync::mpsc::channel(1);
+        let answers = client.batch_get(tokio_stream::wrappers::ReceiverStream::new(requests)).await;
+        answers.map(|answers| (frames, answers))
+    };
+    let first = open().await.unwrap();
+    let refused = vmemkv_proto::ApiError::from(open().await.unwrap_err());
+    assert_eq!(refused.kind, vmemkv_proto::ErrorKind::ResourceExhausted);
+    assert!(refused.not_applied && refused.retry_after_ms.is_some(), "{refused}");
+    assert!(http(&router, "/metrics").await.contains("vmemkv_router_shed_total 1\n"));
+    router.admin().list_nodes(v1::ListNodesRequest::default()).await.unwrap();
+    drop(first);
+    crate::common::until("the place is free", async || open().await.is_ok()).await;
+}

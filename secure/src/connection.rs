@@ -126,7 +126,8 @@ impl Connection {
 }
 
 fn caller(stream: &TcpStream, trusted: bool) -> Caller {
-    Caller { tcp: stream.connect_info(), trusted: Arc::new(AtomicBool::new(trusted)) }
+    let trusted = Arc::new(AtomicBool::new(trusted));
+    Caller { tcp: stream.connect_info(), trusted, load: Arc::default() }
 }
 
 fn refused() -> io::Error {

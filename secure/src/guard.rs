@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use futures::future::{Either, Ready, ready};
@@ -28,6 +28,17 @@ pub struct Caller {
     /// It has shown a certificate, or need not. Set before the first request of the connection is read, by
     /// the same task.
     pub(crate) trusted: Arc<AtomicBool>,
+    /// What its connection has under way.
+    pub load: Arc<Load>,
+}
+
+/// What a connection has under way, as those count it who serve it. The counts order nothing.
+#[derive(Debug, Default)]
+pub struct Load {
+    /// Calls with one request and one answer.
+    pub single_calls: AtomicU64,
+    /// Memory of requests and answers.
+    pub bytes: AtomicU64,
 }
 
 impl Caller {

@@ -11,6 +11,7 @@ mod access;
 mod auth;
 #[cfg(feature = "authority")]
 pub mod authority;
+mod call_places;
 mod channel;
 mod connection;
 mod connector;
@@ -49,10 +50,11 @@ mod wire;
 pub use access::Access;
 #[cfg(feature = "tokens")]
 pub use auth::{AuthError, AuthSettings, new_token, sha256_of};
+pub use call_places::{CallPlace, CallPlaces};
 pub use channel::Channel;
 pub use connection::Connection;
 pub use files::{TlsError, TlsFiles};
-pub use guard::{Caller, Guard, Guarded};
+pub use guard::{Caller, Guard, Guarded, Load};
 #[cfg(feature = "http")]
 pub use http::HttpListener;
 #[cfg(feature = "tokens")]

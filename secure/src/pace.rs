@@ -14,6 +14,9 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// A single call waits no longer than this.
 const PATIENCE_NS: u64 = SECOND_NS;
 
+/// Calls and frames that a rate has held up or refused in this process. Orders nothing.
+static THROTTLED: AtomicU64 = AtomicU64::new(0);
+
 /// So many operations a second; after a rest a second's worth passes at once.
 pub struct Pace {
     /// Whose it is, for refusals.
@@ -30,6 +33,11 @@ impl Pace {
         Self { owner, per_s, began: Instant::now(), paid_ns: AtomicU64::new(0) }
     }
 
+    /// How many calls and frames the rates of this process have held up or refused.
+    pub fn throttled() -> u64 {
+        THROTTLED.load(Ordering::Relaxed)
+    }
+
     /// Operations a second.
     pub(crate) fn per_s(&self) -> NonZeroU32 {
         self.per_s
@@ -39,6 +47,7 @@ impl Pace {
     /// to try again.
     pub fn call(&self) -> Result<Turn<'_>, ApiError> {
         let wait = self.take(self.now_ns(), 1, PATIENCE_NS).map_err(|left| {
+            THROTTLED.fetch_add(1, Ordering::Relaxed);
             let message = format!("{} is good for {} operations a second", self.owner, self.per_s);
             ApiError::new(ErrorKind::ResourceExhausted, message)
                 .with_not_applied()
@@ -54,7 +63,10 @@ impl Pace {
     }
 
     fn turn(&self, operations: u64, wait: Duration) -> Turn<'_> {
-        let at = (!wait.is_zero()).then(|| tokio::time::Instant::now() + wait);
+        let at = (!wait.is_zero()).then(|| {
+            THROTTLED.fetch_add(1, Ordering::Relaxed);
+            tokio::time::Instant::now() + wait
+        });
         Turn { pace: self, operations, at }
     }
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::files::{TlsError, TlsFiles};
+use crate::tls::Asks;
 
 /// TLS of a router or a server, on all of its ports and for the calls that it makes. Without the files it
 /// speaks clear text.
@@ -21,13 +22,15 @@ pub struct TlsSettings {
     /// Who signs the certificates of routers, servers and clients, PEM.
     pub ca: Option<PathBuf>,
     /// Who calls the gRPC port must have a certificate that `ca` has signed. Off: those without one may read and
-    /// write data, and nothing else. The Raft port always asks for one, the HTTP port never does.
+    /// write data, and nothing else. The Raft port always asks for one.
     pub client_certs: bool,
+    /// Who calls the HTTP port must have one too: browsers, Prometheus, and probes, which those of Kubernetes cannot.
+    pub http_client_certs: bool,
 }
 
 impl Default for TlsSettings {
     fn default() -> Self {
-        Self { cert: None, key: None, ca: None, client_certs: true }
+        Self { cert: None, key: None, ca: None, client_certs: true, http_client_certs: false }
     }
 }
 
@@ -35,12 +38,18 @@ impl TlsSettings {
     /// The files; `None`: clear text. Some without the others are refused.
     pub fn files(&self) -> Result<Option<TlsFiles>, TlsError> {
         match (&self.cert, &self.key, &self.ca) {
-            (None, None, None) => Ok(None),
+            (None, None, None) if !self.http_client_certs => Ok(None),
             (Some(cert), Some(key), Some(ca)) => {
                 Ok(Some(TlsFiles::signed_by(ca).with_identity(cert, key)))
             }
             _ => Err(TlsError::Incomplete),
         }
+    }
+
+    /// Whom each [`Door`](crate::Door) asks for a certificate, in their order.
+    pub(crate) fn doors(&self) -> [Asks; 3] {
+        let of_clients = if self.client_certs { Asks::All } else { Asks::WhoHasOne };
+        [of_clients, Asks::All, if self.http_client_certs { Asks::All } else { Asks::Nobody }]
     }
 
     /// Whether the ports are encrypted.
@@ -65,6 +74,7 @@ mod tests {
             TlsSettings { cert: None, ..all.clone() },
             TlsSettings { key: None, ..all.clone() },
             TlsSettings { ca: None, ..all.clone() },
+            TlsSettings { http_client_certs: true, ..TlsSettings::default() },
         ] {
             let error = some.files().unwrap_err().to_string();
             assert!(error.contains("cert, key and ca"), "{error}");

@@ -26,8 +26,8 @@ const HTTP1: &[u8] = b"http/1.1";
 /// TLS with the certificates of some files.
 pub(crate) struct Tls {
     files: TlsFiles,
-    /// Callers of the gRPC port must show a certificate.
-    client_certs: bool,
+    /// By [`Door`].
+    doors: [Asks; 3],
     in_force: ArcSwap<InForce>,
     read: Mutex<Pems>,
 }
@@ -43,12 +43,12 @@ struct InForce {
 
 impl Tls {
     /// Reads the files, and looks at them again as long as somebody holds this; call it within a runtime.
-    pub(crate) fn open(files: TlsFiles, client_certs: bool) -> Result<Arc<Self>, TlsError> {
+    pub(crate) fn open(files: TlsFiles, doors: [Asks; 3]) -> Result<Arc<Self>, TlsError> {
         let pems = files.read()?;
-        let in_force = InForce::new(&files, &pems, client_certs)?;
+        let in_force = InForce::new(&files, &pems, doors)?;
         let tls = Arc::new(Self {
             files,
-            client_certs,
+            doors,
             in_force: ArcSwap::from_pointee(in_force),
             read: Mutex::new(pems),
         });
@@ -86,14 +86,14 @@ impl Reread for Tls {
         if *read == pems {
             return Ok(false);
         }
-        self.in_force.store(Arc::new(InForce::new(&self.files, &pems, self.client_certs)?));
+        self.in_force.store(Arc::new(InForce::new(&self.files, &pems, self.doors)?));
         *read = pems;
         Ok(true)
     }
 }
 
 impl InForce {
-    fn new(files: &TlsFiles, pems: &Pems, client_certs: bool) -> Result<Self, TlsError> {
+    fn new(files: &TlsFiles, pems: &Pems, doors: [Asks; 3]) -> Result<Self, TlsError> {
         let provider = Arc::new(ring::default_provider());
         let roots = Arc::new(files.roots(pems)?);
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -114,12 +114,8 @@ impl InForce {
                 let door = |asks, protocol: &[u8]| {
                     server(files, pems, &provider, &roots, asks, protocol).map(Arc::new)
                 };
-                let of_clients = if client_certs { Asks::All } else { Asks::WhoHasOne };
-                Some([
-                    door(of_clients, HTTP2)?,
-                    door(Asks::All, HTTP2)?,
-                    door(Asks::Nobody, HTTP1)?,
-                ])
+                let [clients, peers, http] = doors;
+                Some([door(clients, HTTP2)?, door(peers, HTTP2)?, door(http, HTTP1)?])
             }
             None => None,
         };
@@ -134,7 +130,7 @@ impl InForce {
 
 /// Whom a door asks for a certificate.
 #[derive(Clone, Copy)]
-enum Asks {
+pub(crate) enum Asks {
     All,
     /// Others are let in too.
     WhoHasOne,

@@ -16,7 +16,7 @@ use crate::connector::Connector;
 use crate::files::{TlsError, TlsFiles};
 use crate::places;
 use crate::settings::TlsSettings;
-use crate::tls::Tls;
+use crate::tls::{Asks, Tls};
 use crate::token::{Shown, Token};
 #[cfg(feature = "tokens")]
 use crate::tokens::Tokens;
@@ -39,7 +39,7 @@ pub enum Door {
     Clients,
     /// Routers and servers, by gRPC. They always show a certificate.
     Peers,
-    /// Probes and browsers, by HTTP. They show none.
+    /// Probes and browsers, by HTTP. They show none, unless the settings ask for it.
     Http,
 }
 
@@ -47,13 +47,13 @@ impl Wire {
     /// How a router or server speaks; call it within a runtime.
     pub fn of_process(settings: &TlsSettings) -> Result<Self, TlsError> {
         let files = settings.files()?;
-        let tls = files.map(|files| Tls::open(files, settings.client_certs)).transpose()?;
+        let tls = files.map(|files| Tls::open(files, settings.doors())).transpose()?;
         Ok(Self { tls, ..Self::default() })
     }
 
     /// How a client speaks to a service with TLS; call it within a runtime.
     pub fn of_client(files: &TlsFiles) -> Result<Self, TlsError> {
-        Ok(Self { tls: Some(Tls::open(files.clone(), true)?), ..Self::default() })
+        Ok(Self { tls: Some(Tls::open(files.clone(), [Asks::All; 3])?), ..Self::default() })
     }
 
     /// The same with a token that its calls show.

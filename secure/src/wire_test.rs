@@ -47,9 +47,13 @@ impl Certificates {
     }
 
     fn process(&self, name: &str, client_certs: bool) -> Wire {
+        self.process_with(name, &TlsSettings { client_certs, ..TlsSettings::default() })
+    }
+
+    fn process_with(&self, name: &str, settings: &TlsSettings) -> Wire {
         let file = |end: &str| Some(self.dir.path().join(end));
         let (cert, key) = (file(&format!("{name}.crt")), file(&format!("{name}.key")));
-        let settings = TlsSettings { cert, key, ca: file("ca.crt"), client_certs };
+        let settings = TlsSettings { cert, key, ca: file("ca.crt"), ..settings.clone() };
         Wire::of_process(&settings).unwrap()
     }
 
@@ -88,7 +92,7 @@ async fn serve(wire: Wire, door: Door) -> std::net::SocketAddr {
 
 /// Whether a client with these files gets an answer.
 async fn gets_through(files: &TlsFiles, address: std::net::SocketAddr) -> bool {
-    let tls = Tls::open(files.clone(), true).unwrap();
+    let tls = Tls::open(files.clone(), TlsSettings::default().doors()).unwrap();
     let call = async {
         let mut config = (*tls.client()).clone();
         config.alpn_protocols.clear();
@@ -113,13 +117,15 @@ async fn doors_ask_for_what_they_should() {
         stranger.dir.path().join("client.crt"),
         stranger.dir.path().join("client.key"),
     );
-    for (door, client_certs, who_passes) in [
-        (Door::Clients, true, [true, false, false]),
-        (Door::Clients, false, [true, true, false]),
-        (Door::Peers, false, [true, false, false]),
-        (Door::Http, true, [true, true, true]),
+    for (door, client_certs, http_client_certs, who_passes) in [
+        (Door::Clients, true, false, [true, false, false]),
+        (Door::Clients, false, true, [true, true, false]),
+        (Door::Peers, false, false, [true, false, false]),
+        (Door::Http, true, false, [true, true, true]),
+        (Door::Http, false, true, [true, false, false]),
     ] {
-        let address = serve(own.process("server", client_certs), door).await;
+        let settings = TlsSettings { client_certs, http_client_certs, ..TlsSettings::default() };
+        let address = serve(own.process_with("server", &settings), door).await;
         for (files, passes) in [&with, &without, &foreign].into_iter().zip(who_passes) {
             assert_eq!(
                 gets_through(files, address).await,

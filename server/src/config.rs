@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,7 @@ pub struct Config {
     /// How long a shutdown waits for requests that are under way, milliseconds.
     pub grace_ms: u64,
     /// Most threads that wait for the disk on behalf of reads, and as many each on behalf of puts and of deletes.
+    /// By default 16 for each processor that the process may use, up to 128.
     pub io_threads: usize,
     /// Certificates; with them all ports speak TLS, and so do calls to routers and servers.
     pub tls: TlsSettings,
@@ -48,6 +50,8 @@ pub struct Config {
     pub auth: AuthSettings,
     /// Tell tools by gRPC which services and messages there are.
     pub reflection: bool,
+    /// Serve `grpc.health.v1.Health`. The probes of the HTTP port answer in any case.
+    pub health: bool,
     /// The storage engine.
     pub engine: EngineConfig,
     /// Limits of the service.
@@ -64,10 +68,11 @@ impl Default for Config {
             data: PathBuf::from("vmemkv-data"),
             labels: BTreeMap::new(),
             grace_ms: 10_000,
-            io_threads: 32,
+            io_threads: (16 * available_parallelism().map_or(1, usize::from)).min(128),
             tls: TlsSettings::default(),
             auth: AuthSettings::default(),
             reflection: true,
+            health: true,
             engine: EngineConfig::default(),
             limits: LimitsConfig::default(),
         }

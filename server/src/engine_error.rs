@@ -1,7 +1,7 @@
 //! Errors of the engine as callers see them.
 //!
 //! Invariants: `not_applied` is said only if surely nothing was changed; names of files go to the
-//! log, never to a client.
+//! log, never to a client; keys go to the client, and to the log only under a target of their own, `vmemkv_keys`.
 
 use vmemkv_engine::{Error, ErrorKind};
 use vmemkv_proto::{ApiError, ErrorKind as ApiKind};
@@ -77,14 +77,14 @@ pub(crate) fn to_api(error: &Error, effect: Effect, table: &ShardTable) -> ApiEr
         }
         ErrorKind::Corrupt => {
             tracing::error!(%error, "stored data is damaged");
-            let of = error.key().map(key_text).unwrap_or_default();
+            let of = error.key().map(told_key).unwrap_or_default();
             let message =
                 format!("stored data{of} is damaged; the log of this server names the file");
             mark(ApiError::new(ApiKind::DataLoss, message))
         }
         kind => {
             tracing::error!(%error, ?kind, "the engine failed");
-            let of = error.key().map(key_text).unwrap_or_default();
+            let of = error.key().map(told_key).unwrap_or_default();
             mark(ApiError::internal(format!(
                 "the engine of this server failed{of}; its log says how"
             )))
@@ -97,11 +97,13 @@ pub(crate) fn is_disk_full(error: &ApiError) -> bool {
     error.kind == ApiKind::ResourceExhausted && error.message == DISK_FULL
 }
 
-/// The entry that an error is about: its caller may go on behind it.
-fn key_text(key: &[u8]) -> String {
+/// The entry that an error is about, for its caller, who may go on behind it, and for an operator who has asked.
+fn told_key(key: &[u8]) -> String {
     const SHOWN: usize = 256;
     let cut = if key.len() > SHOWN { ".." } else { "" };
-    format!(" at key \"{}\"{cut}", key[..key.len().min(SHOWN)].escape_ascii())
+    let text = format!(" at key \"{}\"{cut}", key[..key.len().min(SHOWN)].escape_ascii());
+    tracing::debug!(target: "vmemkv_keys", "that was{text}");
+    text
 }
 
 #[cfg(test)]

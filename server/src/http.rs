@@ -87,6 +87,10 @@ async fn metrics(Shared(node): Shared<Arc<Node>>) -> String {
     let mut gauge = |name: &str, kind: &str, value: u64| {
         let _ = writeln!(text, "# TYPE vmemkv_{name} {kind}\nvmemkv_{name} {value}");
     };
+    gauge("rpc_throttled_total", "counter", vmemkv_secure::Pace::throttled());
+    for (name, kind, value) in node.buffers.figures() {
+        gauge(name, kind, value);
+    }
     gauge("ready", "gauge", u64::from(not_ready(&node).is_none()));
     gauge("lease_left_seconds", "gauge", node.ownership.lease_left().as_secs());
     gauge("shards", "gauge", node.ownership.table().shards().len() as u64);

@@ -2,10 +2,12 @@
 //!
 //! Invariants: `TCP_NODELAY` is set (the transport's own setting is ignored for streams of
 //! connections); once the kill token is cancelled, or its time is up, a connection fails at the
-//! next moment it is looked at, and it is looked at then.
+//! next moment it is looked at, and it is looked at then; a write waits for company at most once.
 
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,13 +16,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpIncoming};
-use vmemkv_secure::{Caller, Door, Wire};
+use vmemkv_secure::{Caller, Door, Load, Wire};
 
 /// How often an idle TCP connection is probed by the kernel.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// How long to wait after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+
+/// A write of less than this costs about as much as one of several times as many bytes.
+const SMALL_WRITE_BYTES: usize = 1 << 10;
 
 /// The connections of `listener`; each ends when `kill` is cancelled or after `lifetime`.
 pub(crate) fn connections(
@@ -51,6 +56,9 @@ pub(crate) struct Connection {
     killed: Pin<Box<WaitForCancellationFutureOwned>>,
     expired: Option<Pin<Box<tokio::time::Sleep>>>,
     is_cut: bool,
+    load: Arc<Load>,
+    /// The write that is to come has waited for company.
+    has_waited: bool,
 }
 
 impl Connection {
@@ -60,6 +68,8 @@ impl Connection {
         lifetime: Option<Duration>,
     ) -> Self {
         Self {
+            load: stream.connect_info().load,
+            has_waited: false,
             stream,
             // A token of its own: waiting on it takes no lock that other connections share.
             killed: Box::pin(kill.child_token().cancelled_owned()),
@@ -74,6 +84,17 @@ impl Connection {
             || self.killed.as_mut().poll(cx).is_ready()
             || self.expired.as_mut().is_some_and(|expired| expired.as_mut().poll(cx).is_ready());
         self.is_cut
+    }
+
+    /// Whether a small write lets the tasks that are ready go first, because the connection has more calls under way: their
+    /// answers then share its system call, here and at the caller. Those of one group commit are ready together.
+    fn waits_for_company(&mut self, cx: &mut Context<'_>, bytes: usize) -> bool {
+        self.has_waited = !self.has_waited
+            && bytes < SMALL_WRITE_BYTES
+            && self.load.single_calls.load(Ordering::Relaxed) > 0
+            // Its first poll has the runtime wake this task once the others have had their turn.
+            && pin!(tokio::task::yield_now()).poll(cx).is_pending();
+        self.has_waited
     }
 
     /// What an operation says: pending ones are given up when the connection is cut.
@@ -112,6 +133,9 @@ impl AsyncWrite for Connection {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
+        if self.waits_for_company(cx, buf.len()) {
+            return Poll::Pending;
+        }
         let outcome = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.outcome(cx, outcome)
     }
@@ -123,6 +147,9 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
+        }
+        if self.waits_for_company(cx, bufs.iter().map(|buf| buf.len()).sum()) {
+            return Poll::Pending;
         }
         let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.outcome(cx, outcome)
@@ -185,6 +212,20 @@ mod tests {
         kill.cancel();
         let error = reader.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
+    }
+
+    #[tokio::test]
+    async fn only_a_small_write_beside_other_calls_waits_and_only_once() {
+        use futures::FutureExt as _;
+        use tokio::io::AsyncWriteExt as _;
+
+        let (mut connection, _client) = pair(&CancellationToken::new(), None).await;
+        connection.write_u8(0).await.unwrap();
+        let load = Arc::clone(&connection.load);
+        let mut waits = |bytes: usize| connection.write(&vec![0; bytes]).now_or_never().is_none();
+        assert!(!waits(1));
+        load.single_calls.store(1, Ordering::Relaxed);
+        assert_eq!([SMALL_WRITE_BYTES, 1, 1, 1].map(waits), [false, true, false, true]);
     }
 
     #[tokio::test]

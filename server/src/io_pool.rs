@@ -6,10 +6,11 @@
 
 mod relay;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use vmemkv_proto::ApiError;
 
 use self::relay::Relay;
@@ -87,18 +88,7 @@ impl IoPool {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let semaphore = match class {
-            Class::Read => &self.read,
-            Class::Write => &self.write,
-            Class::Delete => &self.delete,
-            Class::Checksum => &self.checksum,
-            Class::Long => &self.long,
-            Class::Structure => &self.structure,
-            Class::Move => &self.moves,
-            Class::Control => &self.control,
-        };
-        let room = vmemkv_trace::waiting(Arc::clone(semaphore).acquire_owned());
-        let Ok(permit) = room.await else { return Err(closing()) };
+        let permit = self.room(class).await?;
         let work = vmemkv_trace::carried(move || {
             let result = work();
             drop(permit);
@@ -115,10 +105,43 @@ impl IoPool {
             Some(Ok(result)) => Ok(result),
             Some(Err(_)) => {
                 tracing::error!(?class, "a job panicked");
-                Err(ApiError::internal("a job of the server failed; its log says more"))
+                Err(failed())
             }
             None => Err(closing()),
         }
+    }
+
+    /// Has a write run as by [`run`](Self::run), and does not wait for its end: it tells its caller by itself, who is
+    /// then woken once, when it is durable. After a panic it has told nothing.
+    pub(crate) async fn hand_write(
+        &self,
+        class: Class,
+        write: impl FnOnce() + Send + 'static,
+    ) -> Result<(), ApiError> {
+        let permit = self.room(class).await?;
+        let job = vmemkv_trace::carried(move || {
+            if catch_unwind(AssertUnwindSafe(write)).is_err() {
+                tracing::error!(?class, "a job panicked");
+            }
+            drop(permit);
+        });
+        self.writes.hand(job).await;
+        Ok(())
+    }
+
+    async fn room(&self, class: Class) -> Result<OwnedSemaphorePermit, ApiError> {
+        let semaphore = match class {
+            Class::Read => &self.read,
+            Class::Write => &self.write,
+            Class::Delete => &self.delete,
+            Class::Checksum => &self.checksum,
+            Class::Long => &self.long,
+            Class::Structure => &self.structure,
+            Class::Move => &self.moves,
+            Class::Control => &self.control,
+        };
+        let room = vmemkv_trace::waiting(Arc::clone(semaphore).acquire_owned());
+        room.await.map_err(|_| closing())
     }
 
     /// Refuses work from now on; what has begun goes on.
@@ -137,6 +160,11 @@ impl IoPool {
 /// The refusal of a server that ends.
 pub(crate) fn closing() -> ApiError {
     ApiError::unavailable("the server is shutting down", 500)
+}
+
+/// The error for work that has panicked.
+pub(crate) fn failed() -> ApiError {
+    ApiError::internal("a job of the server failed; its log says more")
 }
 
 /// Tells work on another thread that nobody waits for it any more: once this is dropped.

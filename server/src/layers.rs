@@ -2,10 +2,11 @@
 //! counters, and the net for panics.
 //!
 //! Invariants: a call counts against the limit until its answer has been sent or dropped, streams
-//! included; health and reflection are never refused; no panic reaches the transport.
+//! included; health and reflection are answered while the server stops; no panic reaches the transport.
 
 mod body;
 mod deadline;
+mod request;
 
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
@@ -14,37 +15,32 @@ use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
 use http::{Request, Response};
-use tokio::sync::Semaphore;
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 use vmemkv_proto::{ApiError, ErrorKind};
+use vmemkv_secure::{CallPlace, CallPlaces, Caller};
 
 pub(crate) use deadline::Deadline;
 
 use self::body::{CallGuard, CountedBody};
+use self::request::HeldRequest;
+use crate::buffers::Holding;
 use crate::io_pool;
 use crate::metrics::Metrics;
 use crate::node::Node;
-
-/// How long a caller should wait when too many calls are under way.
-const SHED_RETRY_MS: u64 = 100;
 
 /// Wraps all services of a server.
 #[derive(Clone)]
 pub(crate) struct CallLayer {
     node: Arc<Node>,
-    calls: Arc<Semaphore>,
-    /// For calls that may stay open though nothing happens: however many there are, others go on.
-    lasting: Arc<Semaphore>,
+    places: CallPlaces,
 }
 
 impl CallLayer {
     /// The layer for `node`.
     pub(crate) fn new(node: Arc<Node>) -> Self {
-        let places = || Arc::new(Semaphore::new(node.config.limits.max_concurrent_calls));
-        let (calls, lasting) = (places(), places());
-        Self { node, calls, lasting }
+        Self { places: CallPlaces::new(node.config.limits.max_concurrent_calls), node }
     }
 }
 
@@ -81,15 +77,22 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let node = Arc::clone(&self.layer.node);
-        let mut guard = CallGuard::begin(Arc::clone(&node), request.uri().path());
-        if !is_exempt(request.uri().path()) {
-            match self.admit(request.uri().path()) {
-                Ok(permit) => guard.keep(permit),
-                Err(error) => {
-                    let response = error.to_status().into_http::<Body>();
-                    return Box::pin(async move { Ok(CountedBody::wrap(response, guard)) });
-                }
+        let caller = request.extensions().get::<Caller>();
+        let load = caller.map(|caller| Arc::clone(&caller.load)).unwrap_or_default();
+        let path = request.uri().path();
+        let mut guard = CallGuard::begin(Arc::clone(&node), path, &load);
+        match self.admit(path) {
+            Ok(place) => guard.place = Some(place),
+            Err(error) => {
+                let response = error.to_status().into_http::<Body>();
+                return Box::pin(async move { Ok(CountedBody::wrap(response, guard)) });
             }
+        }
+        if path.starts_with("/vmemkv.v1.Kv/") {
+            let holding = Holding::new(&node.buffers, load);
+            request.extensions_mut().insert(holding.clone());
+            guard.holding = Some(holding.clone());
+            request = request.map(|body| Body::new(HeldRequest { body, holding }));
         }
         let deadline = Deadline::of(request.headers());
         request.extensions_mut().insert(deadline);
@@ -118,36 +121,16 @@ where
 }
 
 impl<S> CallService<S> {
-    fn admit(&self, path: &str) -> Result<tokio::sync::OwnedSemaphorePermit, ApiError> {
-        if self.layer.node.stopping.is_cancelled() {
+    fn admit(&self, path: &str) -> Result<CallPlace, ApiError> {
+        let CallLayer { node, places } = &self.layer;
+        if !path.starts_with("/grpc.") && node.stopping.is_cancelled() {
             return Err(io_pool::closing());
         }
-        let (places, what) = match may_last(path) {
-            true => (&self.layer.lasting, "watches and scans are open"),
-            false => (&self.layer.calls, "calls are under way"),
-        };
-        Arc::clone(places).try_acquire_owned().map_err(|_| {
-            Metrics::count(&self.layer.node.metrics.shed);
-            let limit = self.layer.node.config.limits.max_concurrent_calls;
-            let message = format!("{limit} {what}, no more are taken");
-            ApiError::new(ErrorKind::ResourceExhausted, message)
-                .with_not_applied()
-                .with_retry_after_ms(SHED_RETRY_MS)
-        })
+        places.take(path).inspect_err(|_| Metrics::count(&node.metrics.shed))
     }
 }
 
 /// What a caller hears, if it still listens, once its deadline has passed.
 pub(crate) fn deadline_exceeded() -> ApiError {
     ApiError::new(ErrorKind::DeadlineExceeded, "the deadline of the call has passed")
-}
-
-/// Watches wait for changes, and scans for whoever reads them.
-fn may_last(path: &str) -> bool {
-    path.starts_with("/vmemkv.v1.Kv/") && (path.ends_with("/Watch") || path.ends_with("Scan"))
-}
-
-/// Calls that an operator needs most when the server is busy or stopping.
-fn is_exempt(path: &str) -> bool {
-    path.starts_with("/grpc.health.") || path.starts_with("/grpc.reflection.")
 }

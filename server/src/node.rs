@@ -16,6 +16,7 @@ use vmemkv_proto::{ApiError, method_paths};
 use vmemkv_secure::{Caller, Wire};
 use vmemkv_trace::{CallLog, SetLogFilter};
 
+use crate::buffers::Buffers;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::engine_error::{self, Effect};
@@ -62,6 +63,8 @@ pub(crate) struct Node {
     pub(crate) registration: watch::Sender<Registration>,
     /// Serves `SetLogLevel`.
     pub(crate) set_log_filter: Option<SetLogFilter>,
+    /// The memory of requests and answers.
+    pub(crate) buffers: Arc<Buffers>,
     /// How it speaks with others.
     pub(crate) wire: Wire,
 }
@@ -79,6 +82,7 @@ impl Node {
         let rates = Rates::new(&config.limits.prefixes);
         let slow_ms = config.limits.slow_request_ms;
         Self {
+            buffers: Arc::new(Buffers::new(config.limits.buffer_bytes)),
             config,
             address,
             http_address,

@@ -124,13 +124,13 @@ impl Server {
             kill.clone(),
             connection_lifetime(&node.config.limits),
         );
-        let reflects = node.config.reflection;
+        let (reflects, tells_health) = (node.config.reflection, node.config.health);
         let v1 = reflects
-            .then(|| reflection().build_v1())
+            .then(|| reflection(tells_health).build_v1())
             .transpose()
             .map_err(|error| no_reflection(&error))?;
         let v1alpha = reflects
-            .then(|| reflection().build_v1alpha())
+            .then(|| reflection(tells_health).build_v1alpha())
             .transpose()
             .map_err(|error| no_reflection(&error))?;
         let router = transport(&node.config.limits)
@@ -140,7 +140,7 @@ impl Server {
             .layer(judge)
             .layer(TraceLayer::new("vmemkv-server"))
             .layer(MapResponseLayer::new(encoded::unwrap))
-            .add_service(health_service)
+            .add_optional_service(tells_health.then_some(health_service))
             .add_optional_service(
                 v1.map(|service| service.max_decoding_message_size(SMALL_MESSAGE_BYTES)),
             )
@@ -296,13 +296,13 @@ fn connection_lifetime(limits: &LimitsConfig) -> Option<Duration> {
     ends.then(|| Duration::from_millis(lifetime))
 }
 
-fn reflection() -> tonic_reflection::server::Builder<'static> {
-    tonic_reflection::server::Builder::configure()
+fn reflection(tells_health: bool) -> tonic_reflection::server::Builder<'static> {
+    let builder = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .with_service_name("vmemkv.v1.Kv")
-        .with_service_name("vmemkv.v1.NodeAdmin")
-        .with_service_name("grpc.health.v1.Health")
+        .with_service_name("vmemkv.v1.NodeAdmin");
+    if tells_health { builder.with_service_name("grpc.health.v1.Health") } else { builder }
 }
 
 fn no_reflection(error: &tonic_reflection::server::Error) -> Error {

@@ -190,3 +190,44 @@ fn plaintext_beyond_this_machine_is_warned_of_for_each_port() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn no_token_key_or_value_is_in_the_most_talkative_log() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let file = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
+    let (log, own, tokens) = (file("dev.log"), file("own.token"), file("tokens.toml"));
+    let new = ["token", "new", "cluster", "--role", "cluster", "--out", &own];
+    std::fs::write(&tokens, vmemkv(VMEMKV).args(new).output()?.stdout)?;
+    let token = std::fs::read_to_string(&own)?.trim().to_owned();
+    let place = RouterPlace::new(folder.path(), "router")?;
+    let start = |arguments: &[&str]| {
+        let mut command = vmemkv(VMEMKV);
+        command.args(arguments).args(["--json", "--tokens", &tokens, "--own-token", &own]);
+        let log = File::options().create(true).append(true).open(&log)?;
+        // Not the bare level, which leaves the libraries quiet.
+        command.env("VMEMKV_LOG__LEVEL", "trace,h2=trace").stderr(log);
+        let process = Process::spawn(command)?;
+        process.ready(PATIENCE).map(|_| process)
+    };
+    let (grpc, http, raft) = (&place.grpc, &place.http, &place.raft);
+    let ports = ["--listen", grpc, "--http-listen", http, "--raft-listen", raft];
+    let _router = start(&[&["router", "--data", &file("router")], &ports[..]].concat())?;
+    let ports = ["--listen", ANY, "--http-listen", ANY, "--routers", grpc];
+    let _server = start(&[&["server", "--data", &file("server")], &ports[..]].concat())?;
+
+    let wrong = format!("{token}-with-a-typo");
+    for (token, is_right) in [(&token, true), (&wrong, false)] {
+        for call in [&["put", SECRET, SECRET][..], &["get", SECRET], &["scan", "--prefix", SECRET]]
+        {
+            let mut command = vmemkv(VMEMKV);
+            let done = command.args(["--addr", grpc, "--token", token]).args(call).output()?;
+            ensure!(done.status.success() == is_right, "{call:?}: {done:?}");
+        }
+    }
+    let text = std::fs::read_to_string(&log)?;
+    ensure!(text.contains("TRACE"), "the level is not in force");
+    let told = text.lines().find(|line| line.contains(SECRET) || line.contains(&token));
+    ensure!(told.is_none(), "{told:?}");
+    Ok(())
+}

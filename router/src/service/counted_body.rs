@@ -14,6 +14,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
+use vmemkv_secure::CallPlace;
 
 use super::method_counts::Count;
 
@@ -22,6 +23,8 @@ pub(crate) struct CountedCall {
     count: Arc<Count>,
     began: Instant,
     failed: bool,
+    /// Kept until the answer has been sent or dropped.
+    pub(crate) place: Option<CallPlace>,
 }
 
 impl CountedCall {
@@ -29,7 +32,7 @@ impl CountedCall {
     pub(crate) fn begin(count: Arc<Count>) -> Self {
         // Relaxed, as all counts: they order nothing.
         count.calls.fetch_add(1, Ordering::Relaxed);
-        Self { count, began: Instant::now(), failed: false }
+        Self { count, began: Instant::now(), failed: false, place: None }
     }
 
     /// It ends in an error.

@@ -1,4 +1,5 @@
-//! Counts of calls, errors and time per gRPC method, around every service of a port; a panic in a call ends there.
+//! Counts of calls, errors and time per gRPC method, around every service of a port; calls that find no place are
+//! shed there, and a panic in a call ends there.
 //!
 //! Invariants: what is counted by name is fixed when the process starts, whatever paths callers make up; a
 //! call that panics is answered with INTERNAL, and its connection lives on.
@@ -16,7 +17,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 use vmemkv_proto::{method_paths, v1};
-use vmemkv_secure::Caller;
+use vmemkv_secure::{CallPlaces, Caller, Pace};
 use vmemkv_trace::CallLog;
 
 use super::counted_body::CountedCall;
@@ -30,6 +31,8 @@ pub(crate) struct MethodCounts {
     /// By path, sorted.
     methods: Vec<(String, Arc<Count>)>,
     other: Arc<Count>,
+    /// Calls that found no place.
+    shed: AtomicU64,
     /// Which were slow or failed.
     pub(crate) log: CallLog,
 }
@@ -58,6 +61,7 @@ impl MethodCounts {
         Self {
             methods: method_paths().into_iter().map(zero).collect(),
             other: Arc::default(),
+            shed: 0.into(),
             log: CallLog::new(slow_ms, method_paths(), Caller::address),
         }
     }
@@ -95,6 +99,18 @@ impl MethodCounts {
         family("errors_total", failed, |count| &count.errors, 1.0);
         let time = "Time in calls that ended, per gRPC method; a stream is one call.";
         family("seconds_total", time, |count| &count.time_us, 1e-6);
+        let shed = self.shed.load(Ordering::Relaxed);
+        for (name, help, value) in [
+            ("shed", "Calls that were refused because too many were under way.", shed),
+            (
+                "throttled",
+                "Calls and frames that a rate has held up or refused.",
+                Pace::throttled(),
+            ),
+        ] {
+            let name = format!("vmemkv_router_{name}_total");
+            let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} counter\n{name} {value}");
+        }
     }
 
     fn of(&self, path: &str) -> &Arc<Count> {
@@ -109,13 +125,14 @@ impl MethodCounts {
 #[derive(Clone, Debug)]
 pub(crate) struct CountLayer {
     pub(crate) counts: Arc<MethodCounts>,
+    pub(crate) places: CallPlaces,
 }
 
 impl<S> Layer<S> for CountLayer {
     type Service = Counted<S>;
 
     fn layer(&self, inner: S) -> Counted<S> {
-        Counted { inner, counts: Arc::clone(&self.counts) }
+        Counted { inner, layer: self.clone() }
     }
 }
 
@@ -123,7 +140,7 @@ impl<S> Layer<S> for CountLayer {
 #[derive(Clone, Debug)]
 pub(crate) struct Counted<S> {
     inner: S,
-    counts: Arc<MethodCounts>,
+    layer: CountLayer,
 }
 
 impl<S, B> Service<Request<B>> for Counted<S>
@@ -141,8 +158,17 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let mut counted = CountedCall::begin(Arc::clone(self.counts.of(request.uri().path())));
+        let CountLayer { counts, places } = &self.layer;
         let path = request.uri().path().to_owned();
+        let mut counted = CountedCall::begin(Arc::clone(counts.of(&path)));
+        match places.take(&path) {
+            Ok(place) => counted.place = Some(place),
+            Err(error) => {
+                counts.shed.fetch_add(1, Ordering::Relaxed);
+                let refusal = counted.answer(error.to_status().into_http());
+                return Box::pin(std::future::ready(Ok(refusal)));
+            }
+        }
         let call = AssertUnwindSafe(self.inner.call(request)).catch_unwind();
         Box::pin(async move {
             let answer = call.await.unwrap_or_else(|_| {
@@ -185,7 +211,8 @@ mod tests {
             };
             Ok::<_, std::convert::Infallible>(answer)
         });
-        let counted = CountLayer { counts: Arc::clone(counts) }.layer(service);
+        let counted =
+            CountLayer { counts: Arc::clone(counts), places: CallPlaces::new(1) }.layer(service);
         let request = Request::builder().uri(path).body(()).unwrap();
         let response = counted.oneshot(request).await.unwrap();
         let code = Status::from_header_map(response.headers()).map(|status| status.code());

@@ -21,6 +21,13 @@ fn an_error_names_the_field() {
     let everywhere = SocketAddr::from(([0, 0, 0, 0], 7410));
     assert!(message(|config| config.listen = everywhere).contains("advertise"));
     assert!(message(|config| config.io_threads = 0).contains("io_threads"));
+    assert!(message(|config| config.limits.buffer_bytes = Some(1)).contains("buffer_bytes"));
+    let twice = |config: &mut Config| {
+        let operations_per_s = std::num::NonZeroU32::MIN;
+        config.limits.prefixes =
+            vec![crate::PrefixRate { prefix: "a".into(), operations_per_s }; 2];
+    };
+    assert!(message(twice).contains("\"a\" is named twice"));
     assert!(message(|config| config.engine.wal_ring_bytes = 3).contains("wal_ring_bytes"));
     assert!(
         message(|config| config.engine.memory_budget_bytes = Some(0)).contains("memory_budget")

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::buffers;
 use crate::error::{Error, Result};
 use crate::rates::PrefixRate;
 
@@ -12,9 +13,12 @@ use crate::rates::PrefixRate;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsConfig {
-    /// Most calls under way in the process; beyond it calls get RESOURCE_EXHAUSTED. Watches and scans, which may stay
-    /// open, count for themselves: there may be as many of them again.
+    /// Most calls under way in the process; beyond it they get RESOURCE_EXHAUSTED. Single calls, streams of batches,
+    /// watches with scans, and calls of operators and peers each count for themselves.
     pub max_concurrent_calls: usize,
+    /// Most memory of requests that are not done and of answers that nobody has read, bytes; one connection gets up to a
+    /// third of it. Not set: a 16th of the memory that the process may take, and 128 MiB at least.
+    pub buffer_bytes: Option<u64>,
     /// Most streams of one connection at a time.
     pub max_concurrent_streams: u32,
     /// Most frames of one BatchGet or BatchPut stream, or scans of one BatchScan stream, under way
@@ -45,6 +49,7 @@ impl Default for LimitsConfig {
     fn default() -> Self {
         Self {
             max_concurrent_calls: 16_384,
+            buffer_bytes: None,
             max_concurrent_streams: 1024,
             frames_in_flight: 16,
             prefixes: Vec::new(),
@@ -66,6 +71,14 @@ impl LimitsConfig {
         let wrong = |what: &str| Err(Error::Config(format!("limits.{what}")));
         if self.max_concurrent_calls == 0 {
             return wrong("max_concurrent_calls: must be at least 1");
+        }
+        if self.buffer_bytes.is_some_and(|bytes| bytes < buffers::LEAST_BYTES) {
+            return wrong("buffer_bytes: must be at least 128 MiB");
+        }
+        for (at, PrefixRate { prefix, .. }) in self.prefixes.iter().enumerate() {
+            if self.prefixes[..at].iter().any(|before| before.prefix == *prefix) {
+                return wrong(&format!("prefixes: {prefix:?} is named twice"));
+            }
         }
         if self.max_concurrent_streams == 0 {
             return wrong("max_concurrent_streams: must be at least 1");

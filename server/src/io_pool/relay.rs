@@ -32,13 +32,16 @@ impl Relay {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<thread::Result<T>> {
         let (done, outcome) = oneshot::channel();
-        let job = move || drop(done.send(catch_unwind(AssertUnwindSafe(work))));
+        self.hand(move || drop(done.send(catch_unwind(AssertUnwindSafe(work))))).await;
+        outcome.await.ok()
+    }
+
+    /// Has `job` run, and does not wait for that. It must not panic.
+    pub(super) async fn hand(&self, job: impl FnOnce() + Send + 'static) {
         self.queue().jobs.push_back(Box::new(job));
-        let call = CallOnDrop(self, Handle::current());
+        let _call = CallOnDrop(self, Handle::current());
         // Requests that have come with this one queue their jobs first.
         tokio::task::yield_now().await;
-        drop(call);
-        outcome.await.ok()
     }
 
     /// Calls a thread, if jobs wait and none is on its way.

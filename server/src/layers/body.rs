@@ -12,10 +12,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::{HeaderMap, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::body::Body;
+use vmemkv_secure::{CallPlace, Load};
 
+use crate::buffers::Holding;
 use crate::metrics::{MethodStats, Metrics};
 use crate::node::Node;
 
@@ -23,23 +24,28 @@ use crate::node::Node;
 pub(crate) struct CallGuard {
     node: Arc<Node>,
     method: Arc<MethodStats>,
-    permit: Option<OwnedSemaphorePermit>,
+    /// Kept until the call ends.
+    pub(super) place: Option<CallPlace>,
+    /// Of a call for data: what it holds of the server's buffers.
+    pub(super) holding: Option<Holding>,
+    /// Of a single call: where it counts.
+    connection: Option<Arc<Load>>,
     began: Instant,
     ended: bool,
 }
 
 impl CallGuard {
-    /// A call of the method at `path` begins.
-    pub(crate) fn begin(node: Arc<Node>, path: &str) -> Self {
+    /// A call of the method at `path` begins on a connection.
+    pub(crate) fn begin(node: Arc<Node>, path: &str, connection: &Arc<Load>) -> Self {
         let method = Arc::clone(node.metrics.method(path));
         Metrics::count(&method.calls);
         Metrics::count(&node.metrics.in_flight);
-        Self { node, method, permit: None, began: Instant::now(), ended: false }
-    }
-
-    /// Holds a place until the call ends.
-    pub(crate) fn keep(&mut self, permit: OwnedSemaphorePermit) {
-        self.permit = Some(permit);
+        let connection = method.is_single.then(|| {
+            Metrics::count(&connection.single_calls);
+            Arc::clone(connection)
+        });
+        let began = Instant::now();
+        Self { node, method, place: None, holding: None, connection, began, ended: false }
     }
 
     fn end(&mut self, headers: &HeaderMap) {
@@ -56,7 +62,8 @@ impl Drop for CallGuard {
     fn drop(&mut self) {
         let took = self.began.elapsed();
         self.method.time_us.fetch_add(took.as_micros() as u64, Ordering::Relaxed);
-        if self.method.is_single {
+        if let Some(connection) = &self.connection {
+            connection.single_calls.fetch_sub(1, Ordering::Relaxed);
             self.node.metrics.latency.count(took);
         }
         self.node.metrics.in_flight.fetch_sub(1, Ordering::Relaxed);
@@ -94,7 +101,8 @@ impl HttpBody for CountedBody {
         {
             self.guard.end(trailers);
         }
-        Poll::Ready(frame)
+        let Some(holding) = &self.guard.holding else { return Poll::Ready(frame) };
+        Poll::Ready(frame.map(|frame| Ok(frame?.map_data(|piece| holding.until_sent(piece)))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -30,6 +30,7 @@ mod write;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use vmemkv_engine::RequestId;
@@ -43,6 +44,7 @@ use self::caller::Caller;
 pub use self::get_answer::BATCH_GET_MESSAGE_BYTES;
 use self::pipeline::Ordered;
 use super::TRANSPORT_MESSAGE_BYTES;
+use crate::buffers::Holding;
 use crate::metrics::Metrics;
 use crate::node::Node;
 
@@ -100,7 +102,12 @@ impl Kv for KvService {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        self.answer(point::get(&self.node, request.into_inner()).await)
+        let (_, mut extensions, request) = request.into_parts();
+        let holding = extensions.remove::<Holding>();
+        self.answer(point::get(&self.node, request).await.and_then(|answer| {
+            let bytes = answer.value.as_ref().map_or(0, Bytes::len);
+            holding.map_or(Ok(()), |holding| holding.hold_answer(bytes)).map(|()| answer)
+        }))
     }
 
     async fn put(

@@ -36,6 +36,37 @@ async fn ff43_a_scan_ends_with_its_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_long_scan_with_a_millisecond_reads_next_to_nothing() {
+    let fixture = Fixture::start().await;
+    let mut client = fixture.client().await;
+    fill(&mut client, "k", 400, 256 << 10).await;
+    let mut entries = 0;
+    let read = async {
+        let request = within(Duration::from_millis(1), v1::ScanRequest::default());
+        let mut parts = client.scan(request).await?.into_inner();
+        while let Some(part) = parts.message().await? {
+            entries += part.entries.len();
+        }
+        Ok::<_, tonic::Status>(())
+    };
+    let status = read.await.unwrap_err();
+    assert!(matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled), "{status}");
+    assert!(entries < 40, "{entries}");
+    eventually(async || fixture.metric("vmemkv_rpc_in_flight").await == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frame_of_gets_that_nobody_reads_ends_with_its_deadline() {
+    let fixture = Fixture::start().await;
+    let mut client = fixture.client().await;
+    fill(&mut client, "k", 1, 256 << 10).await;
+    let frame = v1::BatchGetRequest { keys: vec!["k00000".into(); 1000], ..Default::default() };
+    let request = within(Duration::from_secs(1), tokio_stream::once(frame));
+    let _unread = client.batch_get(request).await.unwrap();
+    eventually(async || fixture.metric("vmemkv_rpc_stopped_by_deadline_total").await == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_scan_ends_when_its_caller_leaves() {
     let fixture = Fixture::start().await;
     let mut client = fixture.client().await;

@@ -6,6 +6,7 @@ mod admin;
 mod atomic;
 mod backup;
 mod batch;
+mod buffers;
 mod cut_proxy;
 mod deadline;
 mod fake_router;

@@ -60,6 +60,7 @@ async fn single_calls_beyond_the_rate_are_refused_with_a_time_and_others_go_on()
         answer.unwrap();
     }
     fill(&mut client, "cold", 10_000, 1).await;
+    assert!(fixture.metric("vmemkv_rpc_throttled_total").await >= 6);
 }
 
 #[tokio::test(flavor = "multi_thread")]

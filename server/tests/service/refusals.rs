@@ -1,15 +1,18 @@
 //! What is refused: routes, what is not built, limits, ports and directories.
 
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use tonic::transport::Channel;
-use vmemkv_proto::ErrorKind;
-use vmemkv_proto::v1;
-use vmemkv_proto::v1::kv_client::KvClient;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
+use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
+use vmemkv_proto::v1::node_admin_client::NodeAdminClient;
 use vmemkv_proto::v1::routing_error::Kind;
+use vmemkv_proto::{ApiError, ErrorKind, v1};
 use vmemkv_server::{Error, Server};
 
-use crate::harness::{Fixture, channel, config, error, get, put};
+use crate::harness::{Fixture, channel, config, error, eventually, get, put, value};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_are_checked_before_data() {
@@ -90,23 +93,69 @@ async fn a_flood_of_empty_keys_is_refused_before_it_is_decoded() {
 async fn calls_beyond_the_limit_are_shed() {
     let fixture = Fixture::configured(|config| config.limits.max_concurrent_calls = 2).await;
     let mut client = fixture.client().await;
-    // Each call lasts as long as its stream of frames.
-    let (frames, more) = (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(1));
-    client.batch_get(ReceiverStream::new(frames.1)).await.unwrap();
-    client.batch_get(ReceiverStream::new(more.1)).await.unwrap();
-    let refused = error(client.get(get("k")).await);
-    assert_eq!(refused.kind, ErrorKind::ResourceExhausted);
-    assert!(refused.not_applied && refused.retry_after_ms.is_some());
-    // Watches and scans count for themselves.
-    let watch = |mut client: KvClient<Channel>| async move {
-        client.watch(v1::WatchRequest::default()).await
+    let is_shed = |error: ApiError| {
+        error.kind == ErrorKind::ResourceExhausted && error.retry_after_ms.is_some()
     };
-    let open = [watch(client.clone()).await.unwrap(), watch(client.clone()).await.unwrap()];
-    assert_eq!(error(watch(client.clone()).await).kind, ErrorKind::ResourceExhausted);
-    drop((frames.0, more.0));
-    crate::harness::eventually(async || client.clone().get(get("k")).await.is_ok()).await;
-    drop(open);
-    crate::harness::eventually(async || client.clone().get(get("k")).await.is_ok()).await;
+    // Streams that are open keep out their like, and no single call.
+    let mut open = Vec::new();
+    for number in 0..3 {
+        let (frames, requests) = mpsc::channel(1);
+        let batches = client.batch_get(ReceiverStream::new(requests)).await;
+        let watch = client.watch(v1::WatchRequest::default()).await;
+        match number {
+            2 => assert!(is_shed(error(batches)) && is_shed(error(watch))),
+            _ => open.push((frames, batches.unwrap(), watch.unwrap())),
+        }
+    }
+    client.get(get("k")).await.unwrap();
+    // A single call lasts as long as its request does not come.
+    let channel = channel(&fixture.server).await;
+    let stuck = [(); 2].map(|()| tokio::spawn(never_asks(channel.clone())));
+    eventually(async || client.clone().get(get("k")).await.is_err()).await;
+    let refused = error(client.get(get("k")).await);
+    assert!(refused.not_applied && is_shed(refused));
+    NodeAdminClient::new(channel).checkpoint(v1::CheckpointRequest {}).await.unwrap();
+    stuck.iter().for_each(tokio::task::JoinHandle::abort);
+    drop((open, stuck));
+    eventually(async || fixture.metric("vmemkv_rpc_in_flight").await == 0).await;
+    client.get(get("k")).await.unwrap();
+}
+
+/// A Get without its request; again if it is shed.
+async fn never_asks(channel: Channel) {
+    loop {
+        let mut grpc = tonic::client::Grpc::new(channel.clone());
+        grpc.ready().await.unwrap();
+        let codec = tonic_prost::ProstCodec::<v1::GetRequest, v1::GetResponse>::default();
+        let (_open, requests) = mpsc::channel(1);
+        let (request, path) =
+            (tonic::Request::new(ReceiverStream::new(requests)), "/vmemkv.v1.Kv/Get");
+        let _shed = grpc.client_streaming(request, path.parse().unwrap(), codec).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn oversized_headers_are_refused_and_others_are_served() {
+    let fixture = Fixture::start().await;
+    let mut request = tonic::Request::new(put("k", "v"));
+    request.metadata_mut().insert("x-long", "x".repeat(100_000).parse().unwrap());
+    fixture.client().await.put(request).await.unwrap_err();
+    assert_eq!(value(&mut fixture.client().await, "k").await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_and_reflection_can_be_switched_off() {
+    for (health, reflection) in [(false, true), (true, false)] {
+        let fixture =
+            Fixture::configured(|config| (config.health, config.reflection) = (health, reflection))
+                .await;
+        let channel = channel(&fixture.server).await;
+        let checked = HealthClient::new(channel.clone()).check(HealthCheckRequest::default()).await;
+        let mut tool = ServerReflectionClient::new(channel);
+        let reflected = tool.server_reflection_info(tokio_stream::empty()).await;
+        let codes = [checked.err(), reflected.err()].map(|status| Some(status?.code()));
+        assert_eq!(codes, [health, reflection].map(|on| (!on).then_some(Code::Unimplemented)));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

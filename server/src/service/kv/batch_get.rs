@@ -1,17 +1,19 @@
 //! BatchGet: frames of keys.
 //!
 //! Invariants: results come in the order of the keys, a failing key fails itself only; what is held
-//! of an answer is bounded, however large the values are; keys that need the disk are read
+//! of an answer is bounded, however large the values are; values in memory are read a message at a time, when the one before
+//! has been taken, so that they are still in the processor's cache when they go to the socket; keys that need the disk are read
 //! together, a bounded number at a time; no message leaves unless the lease lasted after its values were read.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use tokio::sync::mpsc::Sender;
+use tokio::sync::mpsc::{Permit, Sender};
 use tonic::{Status, Streaming};
 use vmemkv_engine::Engine;
 use vmemkv_proto::check::{check_batch_get, check_key};
@@ -20,9 +22,9 @@ use vmemkv_proto::{ApiError, v1};
 use vmemkv_secure::Role;
 use vmemkv_trace::{Timed, Trace};
 
-use super::caller::{Caller, Gone, Stop};
+use super::caller::{Caller, Stop};
 use super::frame_writer::SLICE;
-use super::get_answer::GetAnswer;
+use super::get_answer::{BATCH_GET_MESSAGE_BYTES, GetAnswer};
 use super::pipeline::{Frame, Ordered, answer_frames};
 use super::read::{self, Read};
 use crate::ownership::Admission;
@@ -34,9 +36,11 @@ const KEYS_PER_TURN: usize = 256;
 
 /// Answers the frames of a stream, with messages that are [encoded](super::encoded).
 pub(super) fn serve(caller: Caller, frames: Streaming<v1::BatchGetRequest>) -> Ordered<Bytes> {
-    answer_frames(caller, frames, |caller, frame, out| {
+    let turn_keys = Arc::new(AtomicUsize::new(KEYS_PER_TURN));
+    answer_frames(caller, frames, move |caller, frame, out| {
         // Reads need no order among frames: but for the admission all of it is the rest.
-        ready(FrameReader::admit(caller, &frame, out).map(|reader| reader.run(frame)))
+        let reader = FrameReader::admit(caller, &frame, out, Arc::clone(&turn_keys));
+        ready(reader.map(|reader| reader.run(frame)))
     })
 }
 
@@ -67,6 +71,10 @@ struct FrameReader {
     largest_bytes: usize,
     /// All values of this turn.
     turn_bytes: usize,
+    /// How many it may have: more while keys wait for the disk, which they do side by side.
+    most_turn_bytes: usize,
+    /// Keys of the next turn, of any frame of the stream: their values tend to be alike. Relaxed: a guess.
+    turn_keys: Arc<AtomicUsize>,
 }
 
 impl FrameReader {
@@ -74,6 +82,7 @@ impl FrameReader {
         caller: Caller,
         frame: &v1::BatchGetRequest,
         out: Sender<Result<Bytes, Status>>,
+        turn_keys: Arc<AtomicUsize>,
     ) -> Result<Self, Stop> {
         Ok(Self {
             admission: caller.node.ownership.admit()?,
@@ -86,14 +95,20 @@ impl FrameReader {
             flushed: Instant::now(),
             largest_bytes: 0,
             turn_bytes: 0,
+            most_turn_bytes: BATCH_GET_MESSAGE_BYTES,
+            turn_keys,
         })
     }
 
     async fn run(mut self, frame: v1::BatchGetRequest) {
-        match self.read_frame(&frame).await {
+        let read = self.read_frame(&frame).await;
+        // The last word may wait for ever for its reader: without all that was held.
+        let (caller, out) = (self.caller.clone(), self.out.clone());
+        drop((self, frame));
+        match read {
             Ok(()) => {}
-            Err(Stop::Gone) => self.caller.count_gone(),
-            Err(Stop::Failed(error)) => self.caller.fail(&self.out, &error).await,
+            Err(Stop::Gone) => caller.count_gone(),
+            Err(Stop::Failed(error)) => caller.fail(&out, &error).await,
         }
     }
 
@@ -101,14 +116,18 @@ impl FrameReader {
         // Not one for each key: there may be thousands.
         let _reading = Trace::current().phase("read").with_keys(frame.keys.len());
         let keys = &frame.keys;
-        let (mut checked, mut turn) = (0, KEYS_PER_TURN);
+        let mut checked = 0;
         while self.answer.results() < keys.len() {
             let at = self.answer.results();
             if at > 0 {
                 self.caller.check()?;
-                tokio::task::yield_now().await;
+                if self.out.capacity() > 0 {
+                    tokio::task::yield_now().await;
+                } else {
+                    drop(self.room().await?);
+                }
             }
-            let end = keys.len().min(at + turn);
+            let end = keys.len().min(at + self.turn_keys.load(Ordering::Relaxed));
             // What an earlier turn has left is not checked, nor counted, again.
             while checked < end {
                 if let Err(error) = self.check(&keys[checked], &frame.routes) {
@@ -119,8 +138,13 @@ impl FrameReader {
             let waiting = self.read_at_hand(&keys[at..end]);
             self.caller.node.ownership.require_lease()?;
             self.send().await?;
+            let waits = waiting.iter().any(|read| matches!(read, Read::Later));
             self.read_waiting(keys, waiting).await?;
-            turn = keys_of_turn(self.answer.results() - at, self.turn_bytes);
+            self.most_turn_bytes =
+                if waits { ANSWER_TARGET_BYTES } else { BATCH_GET_MESSAGE_BYTES };
+            let turn =
+                keys_of_turn(self.answer.results() - at, self.turn_bytes, self.most_turn_bytes);
+            self.turn_keys.store(turn, Ordering::Relaxed);
         }
         self.answer.finish();
         self.send().await
@@ -132,7 +156,7 @@ impl FrameReader {
         self.admission.check_key_of_frame(key, routes)
     }
 
-    /// Begins a turn: reads what needs no waiting, up to [`ANSWER_TARGET_BYTES`] of values. They go straight into
+    /// Begins a turn: reads what needs no waiting, up to the bytes that it may have. They go straight into
     /// the answer, up to the first key that fails or must wait; returns what has become of the others.
     fn read_at_hand(&mut self, keys: &[Bytes]) -> VecDeque<Read> {
         let (mut answered, mut end, mut bytes) = (0, keys.len(), 0);
@@ -142,7 +166,7 @@ impl FrameReader {
                 return;
             }
             let length = found.as_ref().map_or(0, |value| value.map_or(0, <[u8]>::len));
-            if bytes > 0 && bytes + length > ANSWER_TARGET_BYTES {
+            if bytes > 0 && bytes + length > self.most_turn_bytes {
                 end = end.min(place);
             }
             if place >= end {
@@ -223,18 +247,27 @@ impl FrameReader {
     /// Sends the messages that are whole; waits if the caller does not read.
     async fn send(&mut self) -> Result<(), Stop> {
         while let Some(message) = self.answer.take() {
+            self.caller.holding.hold_answer(message.len())?;
             self.caller.node.ownership.require_lease()?;
             self.timed.answered();
-            self.out.send(Ok(message)).await.map_err(|_| Gone)?;
+            self.room().await?.send(Ok(message));
         }
         Ok(())
+    }
+
+    /// Waits until the message before has been taken.
+    async fn room(&self) -> Result<Permit<'_, Result<Bytes, Status>>, Stop> {
+        match self.out.try_reserve() {
+            Ok(room) => Ok(room),
+            Err(_) => self.caller.unless_stopped(self.out.reserve()).await?.map_err(|_| Stop::Gone),
+        }
     }
 }
 
 /// How many keys to read in a turn, if so many of the last one had so many bytes: more than there is room for would be
 /// read again.
-fn keys_of_turn(keys: usize, bytes: usize) -> usize {
-    (ANSWER_TARGET_BYTES * keys / bytes.max(1)).clamp(1, KEYS_PER_TURN)
+fn keys_of_turn(keys: usize, bytes: usize, most_bytes: usize) -> usize {
+    (most_bytes * keys / bytes.max(1)).clamp(1, KEYS_PER_TURN)
 }
 
 #[cfg(test)]
@@ -243,9 +276,10 @@ mod tests {
 
     #[test]
     fn a_turn_has_the_keys_that_there_is_room_for() {
-        assert_eq!(keys_of_turn(KEYS_PER_TURN, 100 * KEYS_PER_TURN), KEYS_PER_TURN);
-        assert_eq!(keys_of_turn(16, ANSWER_TARGET_BYTES), 16);
-        assert_eq!(keys_of_turn(1, 8 * ANSWER_TARGET_BYTES), 1);
-        assert_eq!(keys_of_turn(KEYS_PER_TURN, 0), KEYS_PER_TURN);
+        let most = 1 << 20;
+        assert_eq!(keys_of_turn(KEYS_PER_TURN, 100 * KEYS_PER_TURN, most), KEYS_PER_TURN);
+        assert_eq!(keys_of_turn(16, most, most), 16);
+        assert_eq!(keys_of_turn(1, 8 * most, most), 1);
+        assert_eq!(keys_of_turn(KEYS_PER_TURN, 0, most), KEYS_PER_TURN);
     }
 }

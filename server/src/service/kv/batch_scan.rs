@@ -49,6 +49,8 @@ async fn read_requests(caller: Caller, mut requests: Streaming<v1::BatchScanRequ
         };
         match next {
             Ok(Ok(Some(request))) => {
+                // It is small once it is checked.
+                drop(caller.holding.take_request());
                 let id = request.id;
                 let (begin, scan) = checked(&caller.access, request);
                 let scan = match scan {

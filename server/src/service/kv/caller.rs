@@ -11,6 +11,7 @@ use tonic::{Request, Status};
 use vmemkv_proto::ApiError;
 use vmemkv_secure::Access;
 
+use crate::buffers::Holding;
 use crate::io_pool;
 use crate::layers::{Deadline, deadline_exceeded};
 use crate::metrics::Metrics;
@@ -25,6 +26,8 @@ pub(super) struct Caller {
     pub(super) deadline: Deadline,
     /// What it may do.
     pub(super) access: Access,
+    /// What it holds of the server's buffers.
+    pub(super) holding: Holding,
 }
 
 /// The caller does not listen any more.
@@ -56,7 +59,9 @@ impl Caller {
     /// The caller of `request`.
     pub(super) fn of<T>(node: &Arc<Node>, request: &Request<T>) -> Self {
         let deadline = request.extensions().get::<Deadline>().copied().unwrap_or_default();
-        Self { node: Arc::clone(node), deadline, access: Access::of(request) }
+        let holding = request.extensions().get::<Holding>().cloned();
+        let holding = holding.unwrap_or_else(|| Holding::new(&node.buffers, Arc::default()));
+        Self { node: Arc::clone(node), deadline, access: Access::of(request), holding }
     }
 
     /// What `work` gives, unless there is a reason to stop first. `work` is dropped then.

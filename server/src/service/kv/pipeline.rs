@@ -105,7 +105,7 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
                 return;
             }
         };
-        let began = Instant::now();
+        let (began, held) = (Instant::now(), caller.holding.take_request());
         let checked = frame.check();
         if order.send(answer).await.is_err() {
             caller.count_gone();
@@ -127,6 +127,7 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
                 let node = Arc::clone(&caller.node);
                 let timed = async move {
                     rest.await;
+                    drop(held);
                     node.metrics.latency.count(began.elapsed());
                 };
                 let mut work = Box::pin(guarded(timed, out));

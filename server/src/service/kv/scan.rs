@@ -19,11 +19,13 @@ use vmemkv_trace::Timed;
 
 use super::caller::{Caller, Stop};
 use super::pipeline::guarded;
-use crate::engine_error::{self, Effect};
+use super::read;
 use crate::io_pool::Class;
 
 /// Most entries that are asked of the engine at a time: small ones cost more than their bytes.
 const CHUNK_ENTRIES_MAX: u64 = 16_384;
+/// The same, and bytes, for a connection that has much unread: many scans then stay open with little each.
+const TIGHT_CHUNK: (u64, usize) = (256, 16 << 10);
 /// Messages that wait for the transport.
 const MESSAGES_WAITING: usize = 1;
 
@@ -158,23 +160,24 @@ impl ScanRun {
         let node = &self.caller.node;
         let admission = node.ownership.admit_range(&self.rest, self.scan.route.as_ref())?;
         let engine = node.engine()?;
-        let limit = self.left.unwrap_or(u64::MAX).min(CHUNK_ENTRIES_MAX);
-        let options = ScanOptions {
-            range: engine_range(&self.rest),
-            reverse: self.scan.reverse,
-            limit: usize::try_from(limit).unwrap_or(usize::MAX),
-            keys_only: self.scan.keys_only,
-            max_bytes: ANSWER_TARGET_BYTES,
-        };
+        let Scan { reverse, keys_only, .. } = self.scan;
+        let (range, left, caller) = (engine_range(&self.rest), self.left, self.caller.clone());
         let job = move || {
+            // Here, not before: many scans may have waited for this thread at once.
+            let (entries, max_bytes) = match caller.holding.is_tight() {
+                true => TIGHT_CHUNK,
+                false => (CHUNK_ENTRIES_MAX, ANSWER_TARGET_BYTES),
+            };
+            let limit = left.unwrap_or(u64::MAX).min(entries);
+            let options =
+                ScanOptions { range, reverse, limit: limit as usize, keys_only, max_bytes };
             let scanned = engine.scan_expiring(&options);
             drop(admission);
-            scanned
+            let (chunk, expiries) = scanned.map_err(|error| read::failed(&caller.node, &error))?;
+            let bytes = chunk.entries.iter().map(|(key, value)| key.len() + value.len());
+            caller.holding.hold_answer(bytes.sum()).map(|()| (chunk, expiries, limit))
         };
-        let (chunk, expiries) =
-            node.pool.run(Class::Read, job).await?.map_err(|error| {
-                engine_error::to_api(&error, Effect::None, &node.ownership.table())
-            })?;
+        let (chunk, expiries, limit) = node.pool.run(Class::Read, job).await??;
         node.ownership.require_lease()?;
         let count = chunk.entries.len() as u64;
         self.left = self.left.map(|left| left.saturating_sub(count));

@@ -41,7 +41,8 @@ fn hasty(node: &Arc<Node>) -> Caller {
     let mut headers = HeaderMap::new();
     headers.insert("grpc-timeout", "1m".parse().unwrap());
     let (deadline, access) = (Deadline::of(&headers), Access::default());
-    Caller { node: Arc::clone(node), deadline, access }
+    let holding = crate::buffers::Holding::new(&node.buffers, Arc::default());
+    Caller { node: Arc::clone(node), deadline, access, holding }
 }
 
 /// Field fault 43: the caller has gone after a millisecond, without a word, and the server reads on. Nobody

@@ -272,6 +272,7 @@ impl Run {
         };
         let token = self.at.encode();
         let answer = v1::WatchResponse { events, token };
+        self.caller.holding.hold_answer(prost::Message::encoded_len(&answer))?;
         room.map_err(|_| Stop::Gone)?.send(Ok(answer));
         (self.told, self.since) = (self.at.clone(), Instant::now());
         Ok(())

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use tokio::sync::oneshot;
 use vmemkv_engine::{Condition, Engine, RequestId, Written};
 use vmemkv_proto::convert::{Condition as Asked, Put, Write};
 use vmemkv_proto::v1::batch_operation::Operation;
@@ -13,7 +14,7 @@ use vmemkv_proto::{ApiError, v1};
 use vmemkv_trace::Trace;
 
 use crate::engine_error::{self, Effect};
-use crate::io_pool::Class;
+use crate::io_pool::{self, Class};
 use crate::node::Node;
 use crate::ownership::Admission;
 
@@ -48,20 +49,29 @@ pub(super) async fn write(
     let engine = node.engine()?;
     let trace = Trace::current();
     let class = Class::of_writes(matches!(write, Write::Put(_)));
+    let (done, outcome) = oneshot::channel();
     let job = {
-        let (node, engine, trace) = (Arc::clone(node), Arc::clone(&engine), trace.clone());
+        let node = Arc::clone(node);
         move || {
-            let _applying = trace.phase("apply");
+            let applying = trace.phase("apply");
             let written = apply(&node, &engine, &write, id.as_ref());
-            drop(admission);
-            written
+            drop((admission, applying));
+            match written {
+                Ok(written) => {
+                    let (lsn, waiting) = (written.lsn, trace.phase("wait for the log"));
+                    let tell = move |logged| drop(done.send(Ok((written, logged, waiting))));
+                    engine.on_durable(lsn, Box::new(tell));
+                }
+                Err(error) => drop(done.send(Err(error))),
+            }
         }
     };
-    let written = node.pool.run(class, job).await??;
-    let effect = effect_of(written.applied);
-    let waiting = trace.phase("wait for the log");
-    node.durable(&engine, written.lsn, effect).await?;
+    node.pool.hand_write(class, job).await?;
+    let (written, logged, waiting) =
+        vmemkv_trace::waiting(outcome).await.map_err(|_| io_pool::failed())??;
     drop(waiting);
+    let effect = effect_of(written.applied);
+    logged.map_err(|error| engine_error::to_api(&error, effect, &node.ownership.table()))?;
     node.ownership.still_leased().map_err(|mut error| {
         error.not_applied = effect == Effect::None;
         error

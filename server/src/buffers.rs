@@ -1,0 +1,234 @@
+//! [`Buffers`]: the memory of requests that are not done yet, and of answers that their callers have not taken.
+//!
+//! A connection may hold half as much as is still free: one alone a third of all, each of n an (n + 2)th, so there is
+//! always room for a newcomer (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
+//! switches", 1998). A call that would take more is shed; it does not wait, for what it would wait for may never be read.
+//!
+//! Invariants: the first [`OWN_BYTES`] of a call, each way, are its own and touch no shared count; all that a call has
+//! held is free once it has ended. All atomics are relaxed: counts that order nothing.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use vmemkv_proto::{ApiError, ErrorKind};
+use vmemkv_secure::Load;
+
+/// What a call has for itself: the limit of calls bounds these.
+const OWN_BYTES: u64 = 16 << 10;
+/// The least limit: a connection has room for two of the largest messages.
+pub(crate) const LEAST_BYTES: u64 = 128 << 20;
+/// The part of the process's memory that is for buffers by default: half of what the engine leaves.
+const DEFAULT_SHARE: u64 = 16;
+const RETRY_AFTER_MS: u64 = 200;
+
+/// Those of a server.
+#[derive(Debug)]
+pub(crate) struct Buffers {
+    limit_bytes: u64,
+    held_bytes: AtomicU64,
+    shed: AtomicU64,
+}
+
+/// What one call holds of them; clones are the same call.
+#[derive(Clone, Debug)]
+pub(crate) struct Holding(Arc<Call>);
+
+#[derive(Debug)]
+struct Call {
+    buffers: Arc<Buffers>,
+    connection: Arc<Load>,
+    request_bytes: AtomicU64,
+    answer_bytes: AtomicU64,
+}
+
+/// A request of a stream that is being worked on.
+pub(crate) struct Held {
+    call: Holding,
+    bytes: u64,
+}
+
+impl Buffers {
+    /// Of so many bytes; not set: by the memory that the process may take.
+    pub(crate) fn new(limit_bytes: Option<u64>) -> Self {
+        let by_memory = || vmemkv_engine::memory_limit_bytes().unwrap_or(0) / DEFAULT_SHARE;
+        let limit_bytes = limit_bytes.unwrap_or_else(by_memory).max(LEAST_BYTES);
+        Self { limit_bytes, held_bytes: 0.into(), shed: 0.into() }
+    }
+
+    /// Name, kind and value of each figure for Prometheus.
+    pub(crate) fn figures(&self) -> [(&'static str, &'static str, u64); 3] {
+        [
+            ("rpc_buffer_bytes", "gauge", self.held_bytes.load(Relaxed)),
+            ("rpc_buffer_limit_bytes", "gauge", self.limit_bytes),
+            ("rpc_buffer_shed_total", "counter", self.shed.load(Relaxed)),
+        ]
+    }
+
+    fn of_a_connection(&self) -> u64 {
+        self.limit_bytes.saturating_sub(self.held_bytes.load(Relaxed)) / 2
+    }
+}
+
+impl Holding {
+    /// Of a call that begins on a connection.
+    pub(crate) fn new(buffers: &Arc<Buffers>, connection: Arc<Load>) -> Self {
+        let (request_bytes, answer_bytes) = (0.into(), 0.into());
+        Self(Arc::new(Call {
+            buffers: Arc::clone(buffers),
+            connection,
+            request_bytes,
+            answer_bytes,
+        }))
+    }
+
+    /// So much more of a request has come. Refused, and not held, beyond the connection's share.
+    pub(crate) fn hold_request(&self, bytes: usize) -> Result<(), ApiError> {
+        self.0.hold(&self.0.request_bytes, bytes as u64)
+    }
+
+    /// The same for so much more of the answer, until it is [sent](Self::until_sent).
+    pub(crate) fn hold_answer(&self, bytes: usize) -> Result<(), ApiError> {
+        self.0.hold(&self.0.answer_bytes, bytes as u64)
+    }
+
+    /// A request of a stream is whole: what has come so far is held by the answer, no longer by the call.
+    pub(crate) fn take_request(&self) -> Held {
+        Held { call: self.clone(), bytes: shared(self.0.request_bytes.swap(0, Relaxed)) }
+    }
+
+    /// A piece of the answer for the transport, which is free when that has written it.
+    pub(crate) fn until_sent(&self, piece: Bytes) -> Bytes {
+        if shared(self.0.answer_bytes.load(Relaxed)) == 0 {
+            self.0.sent(piece.len());
+            return piece;
+        }
+        Bytes::from_owner(Unsent { piece, call: self.clone() })
+    }
+
+    /// Whether the connection has a fourth of its share: streams had better go on in small messages.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.0.connection.bytes.load(Relaxed) > self.0.buffers.of_a_connection() / 4
+    }
+}
+
+impl Call {
+    fn hold(&self, way: &AtomicU64, bytes: u64) -> Result<(), ApiError> {
+        let before = way.fetch_add(bytes, Relaxed);
+        let more = shared(before + bytes) - shared(before);
+        if more == 0 {
+            return Ok(());
+        }
+        self.buffers.held_bytes.fetch_add(more, Relaxed);
+        let held = self.connection.bytes.fetch_add(more, Relaxed) + more;
+        if held <= self.buffers.of_a_connection() {
+            return Ok(());
+        }
+        self.release(way, bytes);
+        self.buffers.shed.fetch_add(1, Relaxed);
+        let message = format!(
+            "this connection has {} MiB of requests and unread answers at the server, which is its share of \
+             limits.buffer_bytes: read or end open streams, or ask for less at a time",
+            held >> 20
+        );
+        Err(ApiError::new(ErrorKind::ResourceExhausted, message)
+            .with_not_applied()
+            .with_retry_after_ms(RETRY_AFTER_MS))
+    }
+
+    /// Messages are a little longer than what was held for them.
+    fn sent(&self, bytes: usize) {
+        self.release(&self.answer_bytes, bytes as u64);
+    }
+
+    fn release(&self, way: &AtomicU64, bytes: u64) {
+        let less = |held: u64| held.saturating_sub(bytes);
+        let (Ok(before) | Err(before)) =
+            way.fetch_update(Relaxed, Relaxed, |held| Some(less(held)));
+        self.give_back(shared(before) - shared(less(before)));
+    }
+
+    fn give_back(&self, bytes: u64) {
+        if bytes > 0 {
+            self.buffers.held_bytes.fetch_sub(bytes, Relaxed);
+            self.connection.bytes.fetch_sub(bytes, Relaxed);
+        }
+    }
+}
+
+/// What of so many bytes is not the call's own.
+fn shared(bytes: u64) -> u64 {
+    bytes.saturating_sub(OWN_BYTES)
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let held = shared(*self.request_bytes.get_mut()) + shared(*self.answer_bytes.get_mut());
+        self.give_back(held);
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.call.0.give_back(self.bytes);
+    }
+}
+
+struct Unsent {
+    piece: Bytes,
+    call: Holding,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.piece
+    }
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.call.0.sent(self.piece.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn small() -> Arc<Buffers> {
+        Arc::new(Buffers::new(Some(LEAST_BYTES)))
+    }
+
+    #[test]
+    fn connections_that_take_all_they_get_leave_room_for_the_next() {
+        let buffers = small();
+        let calls = [(); 4].map(|()| Holding::new(&buffers, Arc::default()));
+        let taken = |call: &Holding| (0..).take_while(|_| call.hold_answer(MIB).is_ok()).count();
+        assert_eq!(calls.each_ref().map(taken), [42, 28, 19, 13]);
+        let same = Holding::new(&buffers, Arc::clone(&calls[0].0.connection));
+        assert!(same.is_tight() && same.hold_request(MIB).is_err());
+        same.hold_request(OWN_BYTES as usize).unwrap();
+        drop(calls);
+        assert_eq!(buffers.held_bytes.load(Relaxed), 0);
+        assert!(!same.is_tight());
+    }
+
+    #[test]
+    fn what_is_sent_or_done_is_free_while_the_call_goes_on() {
+        let buffers = small();
+        let call = Holding::new(&buffers, Arc::default());
+        let held = || buffers.held_bytes.load(Relaxed);
+        let one = MIB as u64 - OWN_BYTES;
+        call.hold_request(MIB).unwrap();
+        call.hold_answer(MIB).unwrap();
+        let (request, piece) = (call.take_request(), call.until_sent(vec![0; MIB + 9].into()));
+        assert_eq!(held(), 2 * one);
+        drop(piece);
+        assert_eq!(held(), one);
+        drop(request);
+        assert_eq!(held(), 0);
+    }
+}

@@ -1,0 +1,135 @@
+//! A connection that reads nothing, or sends more than can be done, gets its share of the server's memory and no more.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tonic::transport::Endpoint;
+use tonic::{Code, Status};
+use vmemkv_proto::v1::kv_client::KvClient;
+use vmemkv_proto::{ApiError, v1};
+use vmemkv_server::PrefixRate;
+
+use crate::harness::{Fixture, eventually, fill, get, put, value};
+
+const LIMIT_BYTES: u64 = 128 << 20;
+const MIB: usize = 1 << 20;
+
+async fn small() -> Fixture {
+    Fixture::configured(|config| {
+        config.limits.buffer_bytes = Some(LIMIT_BYTES);
+        let operations_per_s = 1.try_into().unwrap();
+        config.limits.prefixes = vec![PrefixRate { prefix: "slow".into(), operations_per_s }];
+    })
+    .await
+}
+
+/// A client that lets the server send next to nothing before it is read.
+async fn narrow(fixture: &Fixture) -> KvClient<tonic::transport::Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", fixture.server.grpc_addr())).unwrap();
+    let endpoint =
+        endpoint.initial_stream_window_size(16 << 10).initial_connection_window_size(64 << 20);
+    KvClient::new(endpoint.connect().await.unwrap())
+}
+
+/// Waits until calls were shed; the connection has no more than its share, and another one is served.
+async fn is_shed_and_others_go_on(fixture: &Fixture) {
+    eventually(async || fixture.metric("vmemkv_rpc_buffer_shed_total").await > 0).await;
+    let held = async || fixture.metric("vmemkv_rpc_buffer_bytes").await;
+    eventually(async || (LIMIT_BYTES / 8..=LIMIT_BYTES / 3).contains(&held().await)).await;
+    let mut other = fixture.client().await;
+    other.put(put("other", vec![1; 2 * MIB])).await.unwrap();
+    assert_eq!(value(&mut other, "other").await.unwrap().len(), 2 * MIB);
+}
+
+async fn all_is_free(fixture: &Fixture) {
+    eventually(async || fixture.metric("vmemkv_rpc_buffer_bytes").await == 0).await;
+}
+
+fn says_what_to_do(status: Status) {
+    let error = ApiError::from(status);
+    assert!(error.not_applied && error.retry_after_ms.is_some(), "{error}");
+    assert!(error.message.contains("limits.buffer_bytes"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_answers_of_any_kind_are_shed_beyond_a_share() {
+    for kind in ["scan", "batch", "watch"] {
+        let fixture = small().await;
+        let mut client = narrow(&fixture).await;
+        let frame = v1::BatchGetRequest { keys: vec!["k00000".into(); 9], ..Default::default() };
+        let mut unread: Vec<Box<dyn Send>> = Vec::new();
+        fill(&mut client, "k", 4, MIB).await;
+        for _ in 0..100 {
+            unread.push(match kind {
+                "scan" => Box::new(client.scan(v1::ScanRequest::default()).await.unwrap()),
+                "watch" => Box::new(client.watch(v1::WatchRequest::default()).await.unwrap()),
+                _ => Box::new(client.batch_get(tokio_stream::once(frame.clone())).await.unwrap()),
+            });
+        }
+        fill(&mut fixture.client().await, "k", 1, MIB).await;
+        is_shed_and_others_go_on(&fixture).await;
+        says_what_to_do(client.get(get("other")).await.unwrap_err());
+        drop(unread);
+        all_is_free(&fixture).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_stalled_scans_of_small_values_stay_open_with_little_each() {
+    let fixture = small().await;
+    let mut client = narrow(&fixture).await;
+    fill(&mut client, "k", 5000, 1000).await;
+    let mut scans = Vec::new();
+    for _ in 0..200 {
+        scans.push(client.scan(v1::ScanRequest::default()).await.unwrap().into_inner());
+    }
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert!(fixture.metric("vmemkv_rpc_buffer_bytes").await <= LIMIT_BYTES / 3);
+    let (last, mut entries) = (scans.last_mut().unwrap(), 0);
+    while let Some(part) = last.message().await.unwrap() {
+        entries += part.entries.len();
+    }
+    assert_eq!((entries, fixture.metric("vmemkv_rpc_buffer_shed_total").await), (5000, 0));
+    drop(scans);
+    all_is_free(&fixture).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_that_wait_are_shed_beyond_a_share_and_not_done() {
+    let fixture = small().await;
+    let client = fixture.client().await;
+    // An hour's worth of its rate: frames behind it wait.
+    fill(&mut client.clone(), "slow", 3600, 1).await;
+    let frames = (0..30).map(|_| {
+        let operations = vec![crate::harness::put_operation("slow", vec![0; 2 * MIB])];
+        let frame = v1::BatchPutRequest { operations, ..Default::default() };
+        let mut client = client.clone();
+        tokio::spawn(async move {
+            let mut answers = client.batch_put(tokio_stream::once(frame)).await?.into_inner();
+            answers.message().await
+        })
+    });
+    let frames: Vec<_> = frames.collect();
+    is_shed_and_others_go_on(&fixture).await;
+    eventually(async || frames.iter().any(tokio::task::JoinHandle::is_finished)).await;
+    frames.iter().for_each(tokio::task::JoinHandle::abort);
+    for answer in join_all(frames).await.into_iter().flatten() {
+        let status = answer.unwrap_err();
+        assert_eq!(status.code(), Code::ResourceExhausted);
+        says_what_to_do(status);
+    }
+    all_is_free(&fixture).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_that_are_read_carry_many_times_the_limit() {
+    let fixture = small().await;
+    let mut client = fixture.client().await;
+    fill(&mut client, "k", 200, 512 << 10).await;
+    let frame = v1::BatchGetRequest { keys: vec!["k00000".into(); 400], ..Default::default() };
+    let mut values = client.batch_get(tokio_stream::once(frame)).await.unwrap().into_inner();
+    while values.message().await.unwrap().is_some() {}
+    let mut parts = client.scan(v1::ScanRequest::default()).await.unwrap().into_inner();
+    while parts.message().await.unwrap().is_some() {}
+    all_is_free(&fixture).await;
+}
