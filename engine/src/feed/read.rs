@@ -163,7 +163,7 @@ impl Core {
     /// The shard that has all of a range, served or not.
     fn holder_of(&self, range: &KeyRange) -> Result<Arc<Shard>> {
         if range.is_empty() {
-            return Err(Error::invalid(format!("range {range:?} is empty")));
+            return Err(Error::invalid("the range is empty"));
         }
         let table = self.store.table.load();
         let covering = table.covering(range);
@@ -172,10 +172,8 @@ impl Core {
             common.start == range.start && common.end == range.end
         };
         covering.first().filter(holds).cloned().ok_or_else(|| {
-            let what = format!(
-                "no shard of this node holds all of {range:?}: ask for the part in each shard, \
-                 with the same position"
-            );
+            let what = "no shard of this node holds all of the range: ask for the part in each shard, \
+                 with the same position";
             Error::new(ErrorKind::NotServed, what)
         })
     }
@@ -197,13 +195,13 @@ impl Core {
             let counter = shard.revision.last();
             if after > counter {
                 return Err(Error::invalid(format!(
-                    "position {after} of {range:?} is above the last revision of its shard, \
+                    "position {after} is above the last revision of its shard, \
                      {counter}: it is of another shard"
                 )));
             }
             if after < self.feed.floor {
                 let why = "the log was ended by hand after it, so what had been seen may be gone";
-                return Err(too_old(range, after, self.feed.floor, why));
+                return Err(too_old(after, self.feed.floor, why));
             }
             let opened = self.feed.opened.contains_key(&shard.instance);
             if !opened && !index.is_known(shard.instance) {
@@ -220,7 +218,7 @@ impl Core {
             let place = index.place(range, after);
             let floor = match (lineage.begins, place) {
                 (Some((begins, why)), _) if after < begins => {
-                    return Err(too_old(range, after, begins, why));
+                    return Err(too_old(after, begins, why));
                 }
                 // All that comes after this position is there.
                 (Some(_), _) | (None, Some(_)) => Some(after),
@@ -235,7 +233,7 @@ impl Core {
             };
             if after < floor {
                 let why = "older changes are no longer in the log";
-                return Err(too_old(range, after, floor, why));
+                return Err(too_old(after, floor, why));
             }
             return Ok(self.plan_from(&index, &shard, lineage, place, after));
         }
@@ -278,9 +276,8 @@ impl Reader<'_> {
                 }
                 if self.found.last().is_some_and(|last| last.revision >= revision) {
                     let what = format!(
-                        "the log has revision {revision} of {:?} after a higher one; please \
-                         report this",
-                        self.range
+                        "the log has revision {revision} after a higher one; please \
+                         report this"
                     );
                     return Err(Error::new(ErrorKind::Corrupt, what));
                 }
@@ -301,7 +298,7 @@ impl Reader<'_> {
     fn value_of(&self, op: &OpView<'_>, revision: Revision) -> Result<Vec<u8>> {
         let Some(at) = op.at else {
             let bad = |what| {
-                let what = format!("the log, revision {revision} of {:?}: {what}", self.range);
+                let what = format!("the log, revision {revision}: {what}");
                 Error::new(ErrorKind::Corrupt, what)
             };
             return plain(op.value, op.packed).map_err(bad);
@@ -318,7 +315,7 @@ impl Reader<'_> {
         }
         Err({
             let why = "the space of a value that was replaced since has been used again";
-            too_old(self.range, self.after, revision, why)
+            too_old(self.after, revision, why)
         })
     }
 }
@@ -327,9 +324,9 @@ fn is_too_old(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::TooOld { .. })
 }
 
-fn too_old(range: &KeyRange, after: Revision, oldest: Revision, why: &str) -> Error {
+fn too_old(after: Revision, oldest: Revision, why: &str) -> Error {
     let what = format!(
-        "position {after} of {range:?} is too old: the oldest that is served is {oldest} ({why}); \
+        "position {after} is too old: the oldest that is served is {oldest} ({why}); \
          read the range anew and go on from its revision"
     );
     Error::new(ErrorKind::TooOld { oldest }, what)

@@ -65,6 +65,7 @@ impl Core {
             checkpoint: least_checkpoint,
         };
         let (kept, limits) = (reserves(&sizes), limits(&sizes));
+        log.set_reserve(2 * (sizes.value_segment + sizes.wal_segment));
         // A disk that does not say is taken for roomy: it will refuse by itself.
         let mut free = self.disk.free_bytes().unwrap_or(u64::MAX);
         let log_bytes = self.wal.file_bytes();

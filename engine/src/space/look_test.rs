@@ -1,4 +1,4 @@
-//! Writers beside a job that has lost its processor while it looked at the disk.
+//! Writers that get past the look at the disk leave its reserve alone.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,9 +23,7 @@ fn put(core: &Core, turn: u64) -> Result<()> {
     core.wal.wait(core.put(&key.to_le_bytes(), &value, &Condition::None)?.lsn)
 }
 
-#[test]
-fn writers_leave_the_reserve_alone_while_a_look_is_stuck() {
-    let dir = scratch_dir();
+fn on_a_small_disk(dir: &tempfile::TempDir) -> Result<Arc<Core>> {
     let options = Options {
         capacity_bytes: Some(160 << 20),
         value_segment_bytes: (8 << 20) + (64 << 10),
@@ -33,7 +31,27 @@ fn writers_leave_the_reserve_alone_while_a_look_is_stuck() {
         background: true,
         ..Options::for_tests()
     };
-    let core = Arc::new(recovery::open(Arc::new(OsDisk::new(dir.path())), options).unwrap());
+    recovery::open(Arc::new(OsDisk::new(dir.path())), options).map(Arc::new)
+}
+
+#[test]
+fn puts_that_were_let_in_together_leave_room_for_copies() {
+    let dir = scratch_dir();
+    let core = on_a_small_disk(&dir).unwrap();
+    core.look_at_disk();
+    // As if all had passed the look before the first of them wrote.
+    core.space.next_look.store(u64::MAX, Ordering::Relaxed);
+    let put = |key: u32| core.put(&key.to_le_bytes(), &vec![7; 1 << 20], &Condition::None);
+    let refused = (0..).find_map(|key| put(key).err()).unwrap();
+    assert_eq!(refused.kind(), ErrorKind::DiskFull);
+    let segments = core.disk.free_bytes().unwrap() / core.store.options.value_segment_bytes;
+    assert!((2..4).contains(&segments), "{segments}");
+}
+
+#[test]
+fn writers_wait_while_a_job_that_looks_has_lost_its_processor() {
+    let dir = scratch_dir();
+    let core = on_a_small_disk(&dir).unwrap();
     let reserve = core.look_at_disk().hard_reserve_bytes;
     let turns = AtomicU64::new(0);
     let (free, _scheduler) = std::thread::scope(|scope| {

@@ -111,6 +111,8 @@ pub(crate) struct ValueLog {
     unsynced: Arc<Unsynced>,
     /// Values of at least so many bytes are written once. Relaxed: either way is right.
     once_from: AtomicUsize,
+    /// Bytes of disk that no new record takes: for copies and the log. Relaxed: a number that orders nothing.
+    reserve_bytes: AtomicU64,
     /// Bytes allocated since the open. Relaxed, like the next: only for triggers.
     allocated: AtomicU64,
     /// What of it was in the last base that was synced.

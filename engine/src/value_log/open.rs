@@ -92,6 +92,8 @@ impl ValueLog {
             unsynced: Arc::new(Unsynced::new(Arc::clone(&disk))),
             // What is replayed is in the log.
             once_from: usize::MAX.into(),
+            // And it must find room.
+            reserve_bytes: 0.into(),
             allocated: 0.into(),
             settled: 0.into(),
             cold_reads: 0.into(),

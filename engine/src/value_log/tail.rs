@@ -3,7 +3,7 @@
 //! Invariants: an [`Allocation`] is a place that nobody else has; it counts as pending in its
 //! segment until it is written or dropped, so the segment is not empty meanwhile. A roll that fails
 //! changes nothing. The last numbers below `value_log_max_bytes` are kept for copies, so that dead
-//! bytes can be reclaimed when writers have used up the rest.
+//! bytes can be reclaimed when writers have used up the rest; so is the last of the disk.
 
 use std::collections::HashSet;
 
@@ -291,9 +291,30 @@ impl ValueLog {
         Ok(())
     }
 
+    /// From now on new records leave so many bytes of the disk, free segments included.
+    pub(crate) fn set_reserve(&self, bytes: u64) {
+        self.reserve_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether one more segment would take of that. Puts are refused long before, but those that were let in
+    /// together may be many, and large.
+    fn is_down_to_reserve(&self, tail: &Tail) -> bool {
+        let reserve = self.reserve_bytes.load(Ordering::Relaxed);
+        let freeing = self.freeing.load(Ordering::Relaxed) as usize;
+        let in_segments =
+            (tail.free.len() + tail.files.len() + freeing) as u64 * self.segment_bytes;
+        let lacking = (reserve + self.segment_bytes).saturating_sub(in_segments);
+        reserve > 0 && lacking > 0 && self.disk.free_bytes().is_ok_and(|free| free < lacking)
+    }
+
     /// An empty segment: a freed one, a file that was found, or a new one.
     pub(super) fn take_free(&self, tail: &mut Tail, purpose: Purpose) -> Result<u32> {
         self.collect_freed(tail);
+        if purpose != Purpose::Copies && self.is_down_to_reserve(tail) {
+            let folder = self.disk.root().display();
+            let what = format!("the disk of {folder} is down to its reserve; nothing was changed");
+            return Err(Error::new(ErrorKind::DiskFull, what));
+        }
         if let Some(number) = tail.free.pop() {
             if let Some(segment) = self.segment(number) {
                 segment.reset();
