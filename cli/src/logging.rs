@@ -89,14 +89,19 @@ fn parse(filter: &str) -> std::result::Result<EnvFilter, String> {
             return Err(wrong(part));
         }
     }
-    let quiet = match filter.trim().to_ascii_lowercase().as_str() {
+    // No level brings keys into the log; their own name does.
+    let (keys, rest): (Vec<_>, Vec<_>) =
+        filter.split(',').partition(|part| part.trim().starts_with(KEYS));
+    let keys = keys.last().map_or_else(|| format!("{KEYS}=off"), |part| part.trim().to_owned());
+    let rest = rest.join(",");
+    let quiet = match rest.trim().to_ascii_lowercase().as_str() {
         level @ ("info" | "debug" | "trace") => format!("warn,{QUIET},vmemkv={level}"),
         level @ ("warn" | "error") => format!("{level},{QUIET}"),
-        _ => filter.to_owned(),
+        _ => rest,
     };
-    // No level brings keys into the log; their own name does.
-    let keys = if filter.contains(KEYS) { String::new() } else { format!(",{KEYS}=off") };
-    (quiet + &keys).parse::<EnvFilter>().map_err(|error| format!("{}: {error}", wrong(filter)))
+    format!("{quiet},{keys}")
+        .parse::<EnvFilter>()
+        .map_err(|error| format!("{}: {error}", wrong(filter)))
 }
 
 #[cfg(test)]

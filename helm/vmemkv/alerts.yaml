@@ -103,9 +103,12 @@ groups:
           summary: A sync of the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }}
           description: Every write waits for one. The drive is worn, throttled or shared with others.
       - alert: VmemkvOverloaded
-        expr: rate(vmemkv_rpc_shed_total{job="vmemkv"}[5m]) > 0
+        expr: >-
+          rate(vmemkv_rpc_shed_total{job="vmemkv"}[5m]) > 0
+          or rate(vmemkv_rpc_buffer_shed_total{job="vmemkv"}[5m]) > 0
+          or rate(vmemkv_router_shed_total{job="vmemkv"}[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} refuses calls: too many are under way'
+          summary: '{{ $labels.instance }} refuses calls: too many are under way, or too much is unread'
           description: Spread the load over more servers, or send less at a time.

@@ -17,8 +17,8 @@ use vmemkv_secure::Load;
 
 /// What a call has for itself: the limit of calls bounds these.
 const OWN_BYTES: u64 = 16 << 10;
-/// The least limit: a connection has room for two of the largest messages.
-pub(crate) const LEAST_BYTES: u64 = 128 << 20;
+/// The least limit: the streams of one Rust client have room for the largest values.
+pub(crate) const LEAST_BYTES: u64 = 256 << 20;
 /// The part of the process's memory that is for buffers by default: half of what the engine leaves.
 const DEFAULT_SHARE: u64 = 16;
 const RETRY_AFTER_MS: u64 = 200;
@@ -41,6 +41,8 @@ struct Call {
     connection: Arc<Load>,
     request_bytes: AtomicU64,
     answer_bytes: AtomicU64,
+    /// Of the largest request of a stream, beyond its own: the decoder keeps that memory until the end.
+    decoder_bytes: AtomicU64,
 }
 
 /// A request of a stream that is being worked on.
@@ -74,12 +76,12 @@ impl Buffers {
 impl Holding {
     /// Of a call that begins on a connection.
     pub(crate) fn new(buffers: &Arc<Buffers>, connection: Arc<Load>) -> Self {
-        let (request_bytes, answer_bytes) = (0.into(), 0.into());
         Self(Arc::new(Call {
             buffers: Arc::clone(buffers),
             connection,
-            request_bytes,
-            answer_bytes,
+            request_bytes: 0.into(),
+            answer_bytes: 0.into(),
+            decoder_bytes: 0.into(),
         }))
     }
 
@@ -95,7 +97,11 @@ impl Holding {
 
     /// A request of a stream is whole: what has come so far is held by the answer, no longer by the call.
     pub(crate) fn take_request(&self) -> Held {
-        Held { call: self.clone(), bytes: shared(self.0.request_bytes.swap(0, Relaxed)) }
+        let bytes = shared(self.0.request_bytes.swap(0, Relaxed));
+        if let more @ 1.. = bytes.saturating_sub(self.0.decoder_bytes.fetch_max(bytes, Relaxed)) {
+            self.0.take(more);
+        }
+        Held { call: self.clone(), bytes }
     }
 
     /// A piece of the answer for the transport, which is free when that has written it.
@@ -120,8 +126,7 @@ impl Call {
         if more == 0 {
             return Ok(());
         }
-        self.buffers.held_bytes.fetch_add(more, Relaxed);
-        let held = self.connection.bytes.fetch_add(more, Relaxed) + more;
+        let held = self.take(more);
         if held <= self.buffers.of_a_connection() {
             return Ok(());
         }
@@ -149,6 +154,12 @@ impl Call {
         self.give_back(shared(before) - shared(less(before)));
     }
 
+    /// Returns what the connection holds then.
+    fn take(&self, bytes: u64) -> u64 {
+        self.buffers.held_bytes.fetch_add(bytes, Relaxed);
+        self.connection.bytes.fetch_add(bytes, Relaxed) + bytes
+    }
+
     fn give_back(&self, bytes: u64) {
         if bytes > 0 {
             self.buffers.held_bytes.fetch_sub(bytes, Relaxed);
@@ -165,7 +176,7 @@ fn shared(bytes: u64) -> u64 {
 impl Drop for Call {
     fn drop(&mut self) {
         let held = shared(*self.request_bytes.get_mut()) + shared(*self.answer_bytes.get_mut());
-        self.give_back(held);
+        self.give_back(held + self.decoder_bytes.load(Relaxed));
     }
 }
 
@@ -207,7 +218,7 @@ mod tests {
         let buffers = small();
         let calls = [(); 4].map(|()| Holding::new(&buffers, Arc::default()));
         let taken = |call: &Holding| (0..).take_while(|_| call.hold_answer(MIB).is_ok()).count();
-        assert_eq!(calls.each_ref().map(taken), [42, 28, 19, 13]);
+        assert_eq!(calls.each_ref().map(taken), [85, 57, 38, 25]);
         let same = Holding::new(&buffers, Arc::clone(&calls[0].0.connection));
         assert!(same.is_tight() && same.hold_request(MIB).is_err());
         same.hold_request(OWN_BYTES as usize).unwrap();
@@ -225,10 +236,14 @@ mod tests {
         call.hold_request(MIB).unwrap();
         call.hold_answer(MIB).unwrap();
         let (request, piece) = (call.take_request(), call.until_sent(vec![0; MIB + 9].into()));
-        assert_eq!(held(), 2 * one);
+        assert_eq!(held(), 3 * one);
         drop(piece);
-        assert_eq!(held(), one);
+        assert_eq!(held(), 2 * one);
         drop(request);
+        call.hold_request(MIB / 2).unwrap();
+        drop(call.take_request());
+        assert_eq!(held(), one, "what the decoder keeps");
+        drop(call);
         assert_eq!(held(), 0);
     }
 }

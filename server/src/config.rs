@@ -41,7 +41,7 @@ pub struct Config {
     pub labels: BTreeMap<String, String>,
     /// How long a shutdown waits for requests that are under way, milliseconds.
     pub grace_ms: u64,
-    /// Most threads that wait for the disk on behalf of reads, and as many each on behalf of puts and of deletes.
+    /// Most threads that wait for the disk on behalf of reads, and as many each on behalf of scans, of puts and of deletes.
     /// By default 16 for each processor that the process may use, up to 128.
     pub io_threads: usize,
     /// Certificates; with them all ports speak TLS, and so do calls to routers and servers.

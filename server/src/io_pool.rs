@@ -4,6 +4,7 @@
 //! own bound, so that stalled puts cannot starve reads, nor the deletes that they wait for, nor long jobs
 //! either; a panic of the work becomes INTERNAL.
 
+mod overflow;
 mod relay;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,8 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinHandle;
 use vmemkv_proto::ApiError;
 
+use self::overflow::Overflow;
 use self::relay::Relay;
 
 /// Most long jobs of operators (verifications, checkpoints) at a time, and as many checksums.
@@ -24,11 +27,16 @@ const STRUCTURE_JOBS: usize = 2;
 /// Most pieces of moves that are read or taken at a time.
 const MOVE_JOBS: usize = 4;
 
+/// Of so many cold reads one runs as other work does.
+const COLD_FOR_EACH_PROMPT: usize = 32;
+
 /// Which bound work counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// Cold reads and chunks of scans.
+    /// Chunks of scans, and changes for watchers.
     Read,
+    /// Reads of single values from the disk. Many at a time give way to all else: see [`Overflow`].
+    Cold,
     /// Writes that take space. On a full disk each may wait for seconds until there is some.
     Write,
     /// Writes that give space back: never behind those that wait for it.
@@ -48,6 +56,9 @@ pub(crate) enum Class {
 /// Runs work that may block on threads for it, a bounded number at a time.
 pub(crate) struct IoPool {
     read: Arc<Semaphore>,
+    cold: Arc<Semaphore>,
+    /// Cold reads that do not go to the overflow.
+    prompt: Arc<Semaphore>,
     write: Arc<Semaphore>,
     delete: Arc<Semaphore>,
     checksum: Arc<Semaphore>,
@@ -56,6 +67,7 @@ pub(crate) struct IoPool {
     moves: Arc<Semaphore>,
     control: Arc<Semaphore>,
     writes: Relay,
+    overflow: Overflow,
 }
 
 impl Class {
@@ -66,10 +78,12 @@ impl Class {
 }
 
 impl IoPool {
-    /// A pool with at most `threads` for reads, as many for puts and as many for deletes.
+    /// A pool with at most `threads` for scans, and as many each for cold reads, puts and deletes.
     pub(crate) fn new(threads: usize) -> Self {
         Self {
             read: Arc::new(Semaphore::new(threads)),
+            cold: Arc::new(Semaphore::new(threads)),
+            prompt: Arc::new(Semaphore::new(threads.div_ceil(COLD_FOR_EACH_PROMPT))),
             write: Arc::new(Semaphore::new(threads)),
             delete: Arc::new(Semaphore::new(threads)),
             checksum: Arc::new(Semaphore::new(LONG_JOBS)),
@@ -78,6 +92,7 @@ impl IoPool {
             moves: Arc::new(Semaphore::new(MOVE_JOBS)),
             control: Arc::new(Semaphore::new(1)),
             writes: Relay::default(),
+            overflow: Overflow::default(),
         }
     }
 
@@ -88,7 +103,11 @@ impl IoPool {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let permit = self.room(class).await?;
+        let prompt = (class == Class::Cold).then(|| Arc::clone(&self.prompt).try_acquire_owned());
+        let (permit, overflows) = match prompt {
+            Some(Ok(permit)) => (permit, false),
+            taken => (self.room(class).await?, taken.is_some()),
+        };
         let work = vmemkv_trace::carried(move || {
             let result = work();
             drop(permit);
@@ -96,10 +115,8 @@ impl IoPool {
         });
         let ended = match class {
             Class::Write | Class::Delete => self.writes.run(work).await,
-            _ => match tokio::task::spawn_blocking(work).await {
-                Ok(result) => Some(Ok(result)),
-                Err(error) => error.try_into_panic().ok().map(Err),
-            },
+            _ if overflows => joined(self.overflow.spawn(work)).await,
+            _ => joined(tokio::task::spawn_blocking(work)).await,
         };
         match ended {
             Some(Ok(result)) => Ok(result),
@@ -132,6 +149,7 @@ impl IoPool {
     async fn room(&self, class: Class) -> Result<OwnedSemaphorePermit, ApiError> {
         let semaphore = match class {
             Class::Read => &self.read,
+            Class::Cold => &self.cold,
             Class::Write => &self.write,
             Class::Delete => &self.delete,
             Class::Checksum => &self.checksum,
@@ -147,6 +165,8 @@ impl IoPool {
     /// Refuses work from now on; what has begun goes on.
     pub(crate) fn close(&self) {
         self.read.close();
+        self.cold.close();
+        self.prompt.close();
         self.write.close();
         self.delete.close();
         self.checksum.close();
@@ -155,6 +175,11 @@ impl IoPool {
         self.moves.close();
         self.control.close();
     }
+}
+
+/// What a job returns, or its panic; `None` if the runtime ends first.
+async fn joined<T>(job: JoinHandle<T>) -> Option<std::thread::Result<T>> {
+    job.await.map_or_else(|error| error.try_into_panic().ok().map(Err), |result| Some(Ok(result)))
 }
 
 /// The refusal of a server that ends.
@@ -203,6 +228,18 @@ mod tests {
         assert_eq!(pool.run(Class::Read, || 7).await, Ok(7));
         release.send(()).unwrap();
         assert_eq!(writer.await.unwrap(), Ok(true));
+    }
+
+    #[tokio::test]
+    async fn a_lone_cold_read_runs_as_others_do_and_one_beside_it_gives_way() {
+        // SAFETY: it asks about this thread, and touches no memory.
+        let gives_way = || unsafe { libc::sched_getscheduler(0) } == libc::SCHED_IDLE;
+        let pool = IoPool::new(1);
+        let (release, blocked) = mpsc::channel();
+        let first = pool.run(Class::Cold, move || blocked.recv().map(|()| gives_way()));
+        let second = pool.run(Class::Cold, move || release.send(()).map(|()| gives_way()));
+        assert_eq!(tokio::join!(biased; first, second), (Ok(Ok(false)), Ok(Ok(true))));
+        assert_eq!(pool.run(Class::Cold, gives_way).await, Ok(false));
     }
 
     #[tokio::test]

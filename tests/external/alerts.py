@@ -38,6 +38,8 @@ WELL = {
     "vmemkv_engine_wal_fsyncs_total": "0+1000x60",
     "vmemkv_engine_wal_fsync_seconds_total": "0+4x60",
     "vmemkv_rpc_shed_total": "7+0x60",
+    "vmemkv_rpc_buffer_shed_total": "2+0x60",
+    "vmemkv_router_shed_total": "5+0x60",
 }
 # What is different when something is wrong, and should raise this alert only.
 WRONG = {

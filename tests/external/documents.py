@@ -173,6 +173,8 @@ class Truth:
         self.metrics = set(re.findall(r"^# TYPE (\w+) ", self.metrics_page, re.MULTILINE)) | OF_TLS
         # Crates are called so too.
         self.metrics |= {f"vmemkv_{path.parent.name}" for path in ROOT.glob("*/Cargo.toml")}
+        # And the target under which keys are logged.
+        self.metrics.add("vmemkv_keys")
         tracked = subprocess.run(["git", "ls-files"], cwd=ROOT, check=True, capture_output=True, text=True).stdout
         self.files = tracked.splitlines()
         self.folders = {name.partition("/")[0] for name in self.files if "/" in name}

@@ -2,7 +2,7 @@
 //! storm of reads from the disk.
 //!
 //! Invariants: quiet windows and disturbed ones take turns; no value of the storm is read twice, so that each
-//! comes from the disk; whoever is disturbed has connections of its own.
+//! comes from the disk; whoever is disturbed has connections and threads of its own, as another client has.
 
 mod others;
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde::Serialize;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Handle, Runtime};
 
 use self::others::Others;
 use super::TargetName;
@@ -109,9 +109,10 @@ pub(crate) fn run(arguments: &IsolationArguments) -> Result<bool> {
     let device = Device::of(&dir)?;
     let data = scratch.path("isolation");
     std::fs::create_dir_all(&data).with_context(|| format!("make {}", data.display()))?;
+    let of_others = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let result = Runtime::new()?.block_on(async {
         let mut server = Target::start(TargetName::Vmemkv, &data, COLD_VALUE_BYTES).await?;
-        measure(arguments, &mut server, &device).await
+        measure(arguments, &mut server, &device, of_others.handle()).await
     })?;
     output::write(&result, arguments.place.json.as_deref())?;
     Ok(result.missed.is_empty())
@@ -121,6 +122,7 @@ async fn measure(
     arguments: &IsolationArguments,
     server: &mut Target,
     device: &Device,
+    of_others: &Handle,
 ) -> Result<IsolationResult> {
     let &IsolationArguments { stalled_scans, cold_reads, connections, .. } = arguments;
     let hot = Plan::new(Op::Get, HOT_RECORDS, HOT_VALUE_BYTES).with_letter(b'h');
@@ -138,7 +140,7 @@ async fn measure(
     let server_bytes = bytes(server)?;
     let (mut quiet, mut disturbed) = (Vec::new(), Vec::new());
     let (mut cold_tallies, mut disturbed_server_bytes, mut device_reads) = (Vec::new(), 0, 0);
-    let mut others = Others::new(server.address(), cold);
+    let mut others = Others::new(server.address(), cold, of_others.clone());
     for round in 0..arguments.rounds {
         if others.values_last_for(round) < 1.2 {
             eprintln!("no more rounds: that takes more --cold-records, for each is read once");

@@ -17,7 +17,7 @@ pub struct LimitsConfig {
     /// watches with scans, and calls of operators and peers each count for themselves.
     pub max_concurrent_calls: usize,
     /// Most memory of requests that are not done and of answers that nobody has read, bytes; one connection gets up to a
-    /// third of it. Not set: a 16th of the memory that the process may take, and 128 MiB at least.
+    /// third of it. Not set: a 16th of the memory that the process may take, and 256 MiB at least.
     pub buffer_bytes: Option<u64>,
     /// Most streams of one connection at a time.
     pub max_concurrent_streams: u32,
@@ -73,7 +73,7 @@ impl LimitsConfig {
             return wrong("max_concurrent_calls: must be at least 1");
         }
         if self.buffer_bytes.is_some_and(|bytes| bytes < buffers::LEAST_BYTES) {
-            return wrong("buffer_bytes: must be at least 128 MiB");
+            return wrong("buffer_bytes: must be at least 256 MiB");
         }
         for (at, PrefixRate { prefix, .. }) in self.prefixes.iter().enumerate() {
             if self.prefixes[..at].iter().any(|before| before.prefix == *prefix) {

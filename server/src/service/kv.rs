@@ -76,6 +76,19 @@ fn refused(node: &Node, error: &ApiError) -> Status {
     error.to_status()
 }
 
+/// The answer of a single call, if there is room for its value among the buffers. One that has a value has changed nothing.
+fn held<T>(
+    holding: Option<Holding>,
+    answer: Result<T, ApiError>,
+    value: impl FnOnce(&T) -> &Option<Bytes>,
+) -> Result<T, ApiError> {
+    let answer = answer?;
+    if let (Some(holding), Some(value)) = (holding, value(&answer)) {
+        holding.hold_answer(value.len())?;
+    }
+    Ok(answer)
+}
+
 /// A request id as the engine has it. `offset` counts the operations of a frame.
 fn request_id(wire: &v1::RequestId, offset: u64) -> Result<RequestId, ApiError> {
     check_request_id(wire)?;
@@ -102,26 +115,27 @@ impl Kv for KvService {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let (_, mut extensions, request) = request.into_parts();
-        let holding = extensions.remove::<Holding>();
-        self.answer(point::get(&self.node, request).await.and_then(|answer| {
-            let bytes = answer.value.as_ref().map_or(0, Bytes::len);
-            holding.map_or(Ok(()), |holding| holding.hold_answer(bytes)).map(|()| answer)
-        }))
+        let holding = request.extensions().get::<Holding>().cloned();
+        let answer = point::get(&self.node, request.into_inner()).await;
+        self.answer(held(holding, answer, |answer| &answer.value))
     }
 
     async fn put(
         &self,
         request: Request<v1::PutRequest>,
     ) -> Result<Response<v1::PutResponse>, Status> {
-        self.answer(point::put(&self.node, request.into_inner()).await)
+        let holding = request.extensions().get::<Holding>().cloned();
+        let answer = point::put(&self.node, request.into_inner()).await;
+        self.answer(held(holding, answer, |answer| &answer.current))
     }
 
     async fn delete(
         &self,
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
-        self.answer(point::delete(&self.node, request.into_inner()).await)
+        let holding = request.extensions().get::<Holding>().cloned();
+        let answer = point::delete(&self.node, request.into_inner()).await;
+        self.answer(held(holding, answer, |answer| &answer.current))
     }
 
     async fn delete_range(

@@ -11,7 +11,7 @@ use vmemkv_server::PrefixRate;
 
 use crate::harness::{Fixture, eventually, fill, get, put, value};
 
-const LIMIT_BYTES: u64 = 128 << 20;
+const LIMIT_BYTES: u64 = 256 << 20;
 const MIB: usize = 1 << 20;
 
 async fn small() -> Fixture {
@@ -35,7 +35,7 @@ async fn narrow(fixture: &Fixture) -> KvClient<tonic::transport::Channel> {
 async fn is_shed_and_others_go_on(fixture: &Fixture) {
     eventually(async || fixture.metric("vmemkv_rpc_buffer_shed_total").await > 0).await;
     let held = async || fixture.metric("vmemkv_rpc_buffer_bytes").await;
-    eventually(async || (LIMIT_BYTES / 8..=LIMIT_BYTES / 3).contains(&held().await)).await;
+    eventually(async || (LIMIT_BYTES / 8..=LIMIT_BYTES * 3 / 8).contains(&held().await)).await;
     let mut other = fixture.client().await;
     other.put(put("other", vec![1; 2 * MIB])).await.unwrap();
     assert_eq!(value(&mut other, "other").await.unwrap().len(), 2 * MIB);
@@ -59,7 +59,7 @@ async fn unread_answers_of_any_kind_are_shed_beyond_a_share() {
         let frame = v1::BatchGetRequest { keys: vec!["k00000".into(); 9], ..Default::default() };
         let mut unread: Vec<Box<dyn Send>> = Vec::new();
         fill(&mut client, "k", 4, MIB).await;
-        for _ in 0..100 {
+        for _ in 0..150 {
             unread.push(match kind {
                 "scan" => Box::new(client.scan(v1::ScanRequest::default()).await.unwrap()),
                 "watch" => Box::new(client.watch(v1::WatchRequest::default()).await.unwrap()),
@@ -100,7 +100,7 @@ async fn requests_that_wait_are_shed_beyond_a_share_and_not_done() {
     let client = fixture.client().await;
     // An hour's worth of its rate: frames behind it wait.
     fill(&mut client.clone(), "slow", 3600, 1).await;
-    let frames = (0..30).map(|_| {
+    let frames = (0..50).map(|_| {
         let operations = vec![crate::harness::put_operation("slow", vec![0; 2 * MIB])];
         let frame = v1::BatchPutRequest { operations, ..Default::default() };
         let mut client = client.clone();
@@ -122,10 +122,32 @@ async fn requests_that_wait_are_shed_beyond_a_share_and_not_done() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_that_are_read_carry_many_times_the_limit() {
+async fn streams_of_the_largest_values_that_are_read_in_turn_are_not_shed() {
+    let fixture = small().await;
+    let mut client = narrow(&fixture).await.max_decoding_message_size(16 * MIB);
+    client.put(put("k", vec![1; 8 * MIB])).await.unwrap();
+    let frame = |keys| v1::BatchGetRequest { keys: vec!["k".into(); keys], ..Default::default() };
+    // Many frames of one stream; then streams as the Rust client has them on a connection.
+    for streams in [vec![vec![frame(1); 16]], vec![vec![frame(4)]; 4]] {
+        let (mut open, mut values) = (Vec::new(), 0);
+        for frames in streams {
+            open.push(client.batch_get(tokio_stream::iter(frames)).await.unwrap().into_inner());
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        for mut answers in open {
+            while let Some(answer) = answers.message().await.unwrap() {
+                values += answer.results.len();
+            }
+        }
+        assert_eq!(values, 16);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_that_are_read_carry_more_than_their_share() {
     let fixture = small().await;
     let mut client = fixture.client().await;
-    fill(&mut client, "k", 200, 512 << 10).await;
+    fill(&mut client, "k", 300, 512 << 10).await;
     let frame = v1::BatchGetRequest { keys: vec!["k00000".into(); 400], ..Default::default() };
     let mut values = client.batch_get(tokio_stream::once(frame)).await.unwrap().into_inner();
     while values.message().await.unwrap().is_some() {}

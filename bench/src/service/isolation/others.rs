@@ -10,6 +10,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures::future::try_join_all;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Streaming;
@@ -40,6 +41,8 @@ struct Storm {
 /// See the [module](self).
 pub(super) struct Others {
     address: String,
+    /// Runs their connections and reads.
+    runtime: Handle,
     storm: Arc<Storm>,
     began: Instant,
     scans: Vec<Streaming<ScanResponse>>,
@@ -48,11 +51,11 @@ pub(super) struct Others {
 
 impl Others {
     /// Clients of the server at `address` that read the values of `plan`.
-    pub(super) fn new(address: &str, plan: Plan) -> Self {
+    pub(super) fn new(address: &str, plan: Plan, runtime: Handle) -> Self {
         let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
         let storm = Arc::new(Storm { plan, next, is_over });
         let (address, began) = (address.to_owned(), Instant::now());
-        Self { address, storm, began, scans: Vec::new(), reads: Vec::new() }
+        Self { address, runtime, storm, began, scans: Vec::new(), reads: Vec::new() }
     }
 
     /// For how many more disturbances there are values, if they take as many as the `past` ones did.
@@ -77,7 +80,7 @@ impl Others {
         }
         self.began = Instant::now();
         for channel in self.channels(reads).await? {
-            self.reads.push(tokio::spawn(read(channel, Arc::clone(&self.storm))));
+            self.reads.push(self.runtime.spawn(read(channel, Arc::clone(&self.storm))));
         }
         Ok(())
     }
@@ -96,9 +99,13 @@ impl Others {
 
     /// A channel for each call.
     async fn channels(&self, calls: usize) -> Result<Vec<Channel>> {
-        let connections = (0..calls.div_ceil(CALLS_PER_CONNECTION))
-            .map(|_| connect_with(&self.address, STREAM_WINDOW_BYTES));
-        let connections = try_join_all(connections).await?;
+        let address = self.address.clone();
+        let connect = async move {
+            let connections = (0..calls.div_ceil(CALLS_PER_CONNECTION))
+                .map(|_| connect_with(&address, STREAM_WINDOW_BYTES));
+            try_join_all(connections).await
+        };
+        let connections = self.runtime.spawn(connect).await??;
         Ok((0..calls).map(|call| connections[call / CALLS_PER_CONNECTION].clone()).collect())
     }
 }
@@ -124,9 +131,9 @@ mod tests {
     use super::*;
     use crate::service::work::Op;
 
-    #[test]
-    fn values_last_for_as_long_as_they_did() {
-        let others = Others::new("", Plan::new(Op::Get, 1000, 10));
+    #[tokio::test]
+    async fn values_last_for_as_long_as_they_did() {
+        let others = Others::new("", Plan::new(Op::Get, 1000, 10), Handle::current());
         assert_eq!(others.values_last_for(0), f64::INFINITY);
         others.storm.next.store(400, Ordering::Relaxed);
         assert_eq!(others.values_last_for(1), 1.5);

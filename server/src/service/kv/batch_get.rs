@@ -14,6 +14,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::future::join_all;
 use tokio::sync::mpsc::{Permit, Sender};
+use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
 use vmemkv_engine::Engine;
 use vmemkv_proto::check::{check_batch_get, check_key};
@@ -46,6 +47,7 @@ pub(super) fn serve(caller: Caller, frames: Streaming<v1::BatchGetRequest>) -> O
 
 impl Frame for v1::BatchGetRequest {
     const ROLE: Role = Role::Read;
+    const IS_KEPT: bool = true;
 
     fn check(&self) -> Result<(), ApiError> {
         check_batch_get(self)
@@ -75,6 +77,20 @@ struct FrameReader {
     most_turn_bytes: usize,
     /// Keys of the next turn, of any frame of the stream: their values tend to be alike. Relaxed: a guess.
     turn_keys: Arc<AtomicUsize>,
+    /// Ends when the last large message has left: the transport would take two more before that.
+    sent: Option<oneshot::Receiver<()>>,
+}
+
+/// A message whose end somebody may wait for.
+struct Followed {
+    message: Bytes,
+    _until_sent: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for Followed {
+    fn as_ref(&self) -> &[u8] {
+        &self.message
+    }
 }
 
 impl FrameReader {
@@ -97,6 +113,7 @@ impl FrameReader {
             turn_bytes: 0,
             most_turn_bytes: BATCH_GET_MESSAGE_BYTES,
             turn_keys,
+            sent: None,
         })
     }
 
@@ -126,6 +143,9 @@ impl FrameReader {
                 } else {
                     drop(self.room().await?);
                 }
+                if let Some(sent) = self.sent.take().filter(|_| self.caller.holding.is_tight()) {
+                    drop(self.caller.in_time(sent).await?);
+                }
             }
             let end = keys.len().min(at + self.turn_keys.load(Ordering::Relaxed));
             // What an earlier turn has left is not checked, nor counted, again.
@@ -140,6 +160,11 @@ impl FrameReader {
             self.send().await?;
             let waits = waiting.iter().any(|read| matches!(read, Read::Later));
             self.read_waiting(keys, waiting).await?;
+            if self.largest_bytes > BATCH_GET_MESSAGE_BYTES && self.answer.results() < keys.len() {
+                // Its message is whole, and counts among the buffers from when it is sent.
+                self.answer.flush();
+                self.send().await?;
+            }
             self.most_turn_bytes =
                 if waits { ANSWER_TARGET_BYTES } else { BATCH_GET_MESSAGE_BYTES };
             let turn =
@@ -246,7 +271,12 @@ impl FrameReader {
 
     /// Sends the messages that are whole; waits if the caller does not read.
     async fn send(&mut self) -> Result<(), Stop> {
-        while let Some(message) = self.answer.take() {
+        while let Some(mut message) = self.answer.take() {
+            if message.len() > ANSWER_TARGET_BYTES {
+                let (_until_sent, sent) = oneshot::channel();
+                (message, self.sent) =
+                    (Bytes::from_owner(Followed { message, _until_sent }), Some(sent));
+            }
             self.caller.holding.hold_answer(message.len())?;
             self.caller.node.ownership.require_lease()?;
             self.timed.answered();
@@ -259,7 +289,7 @@ impl FrameReader {
     async fn room(&self) -> Result<Permit<'_, Result<Bytes, Status>>, Stop> {
         match self.out.try_reserve() {
             Ok(room) => Ok(room),
-            Err(_) => self.caller.unless_stopped(self.out.reserve()).await?.map_err(|_| Stop::Gone),
+            Err(_) => self.caller.in_time(self.out.reserve()).await?.map_err(|_| Stop::Gone),
         }
     }
 }

@@ -46,6 +46,7 @@ pub(super) fn serve(
 
 impl Frame for v1::BatchPutRequest {
     const ROLE: Role = Role::Write;
+    const IS_KEPT: bool = false;
 
     fn check(&self) -> Result<(), ApiError> {
         check_batch_put(self)

@@ -72,6 +72,14 @@ impl Caller {
         tokio::select! {
             biased;
             () = self.node.stopping.cancelled() => Err(io_pool::closing()),
+            result = self.in_time(work) => result,
+        }
+    }
+
+    /// The same for work that a shutdown lets finish.
+    pub(super) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, ApiError> {
+        tokio::select! {
+            biased;
             () = self.deadline.passed() => {
                 Metrics::count(&self.node.metrics.stopped_by_deadline);
                 Err(deadline_exceeded())

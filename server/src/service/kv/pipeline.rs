@@ -1,6 +1,6 @@
 //! Streams of batch frames: several frames under way, answers in the order of the frames.
 //!
-//! Invariants: at most `frames_in_flight` frames are under way per stream, further ones wait in the
+//! Invariants: at most `frames_in_flight` frames are under way per stream, two while its connection holds much, further ones wait in the
 //! transport; the first step of a frame ends before the next frame is read, so that writes of one
 //! stream are applied in order; a frame that is refused as a whole is the last one that is read:
 //! those before it are finished and answered, then comes the refusal; a panic ends the stream with
@@ -25,6 +25,8 @@ use super::caller::{Caller, Stop};
 pub(super) trait Frame: Send + Sync + 'static {
     /// What its caller needs for its keys.
     const ROLE: Role;
+    /// Whether it stays in memory behind its first step, until it is answered.
+    const IS_KEPT: bool;
 
     /// Refuses it as a whole, before anything is done with it.
     fn check(&self) -> Result<(), ApiError>;
@@ -89,10 +91,17 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
     Rest: Future<Output = ()> + Send + 'static,
 {
     loop {
+        let read = async {
+            if caller.holding.is_tight() {
+                // Until all but the last have been answered. An error: nobody listens, which is seen below.
+                drop(order.reserve_many(order.max_capacity()).await);
+            }
+            frames.message().await
+        };
         let next = tokio::select! {
             biased;
             () = order.closed() => return,
-            next = caller.unless_stopped(frames.message()) => next,
+            next = caller.unless_stopped(read) => next,
         };
         let (out, answer) = mpsc::channel(1);
         let frame = match next.unwrap_or_else(|error| Err(error.to_status())) {
@@ -124,7 +133,7 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
         let first = begin(caller.clone(), frame, out.clone());
         match AssertUnwindSafe(first).catch_unwind().await {
             Ok(Ok(rest)) => {
-                let node = Arc::clone(&caller.node);
+                let (node, held) = (Arc::clone(&caller.node), Asked::IS_KEPT.then_some(held));
                 let timed = async move {
                     rest.await;
                     drop(held);

@@ -47,7 +47,7 @@ pub(super) async fn read(
         }
     }
     let (engine, key) = (Arc::clone(engine), key.clone());
-    let value = node.pool.run(Class::Read, move || engine.get(&key)).await?;
+    let value = node.pool.run(Class::Cold, move || engine.get(&key)).await?;
     value.map(|value| value.map(Bytes::from)).map_err(|error| failed(node, &error))
 }
 
