@@ -240,6 +240,10 @@ impl Faulty {
     /// The disk is well again: the engine is healthy and complete, or read-only until reopened.
     fn heal(&mut self) {
         self.disk.heal();
+        if self.engine.as_ref().is_some_and(|engine| engine.stats().state == State::Healthy) {
+            // The flusher writes zeros ahead after its last answer, and may not have told yet that this failed.
+            self.put("settled", b"", true);
+        }
         if let Some(engine) = &self.engine {
             match engine.stats().state {
                 State::Healthy => {
