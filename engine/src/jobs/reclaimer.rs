@@ -17,6 +17,7 @@ use crate::jobs::give_back::GiveBack;
 use crate::jobs::orderer::Orderer;
 use crate::jobs::pace::Pace;
 use crate::jobs::reclaim_policy::{Defragment, LEAST_RATIO, Situation, Step, decide};
+use crate::ops::defragment::Buffers;
 use crate::value_log::SegmentUse;
 
 /// Time between two looks while there is nothing to do, and with headroom for long.
@@ -26,6 +27,8 @@ const IDLE_LONG: Duration = Duration::from_millis(100);
 const IN_VAIN: Duration = Duration::from_millis(500);
 /// The same while writers wait for space.
 const IN_VAIN_TIGHT: Duration = Duration::from_millis(20);
+/// So long after a defragment its memory is kept for the next one.
+const BUFFERS_KEPT: Duration = Duration::from_millis(500);
 /// Nice value of the thread.
 const NICE: i32 = 10;
 
@@ -34,7 +37,11 @@ pub(crate) fn run(core: &Core) {
     be_nice(NICE);
     let mut give_back = GiveBack::new(core);
     let mut orderer = Orderer::new(Instant::now());
+    let (mut buffers, mut gained_at) = (Buffers::default(), Instant::now());
     while !core.requests.is_closed() {
+        if gained_at.elapsed() >= BUFFERS_KEPT {
+            buffers = Buffers::default();
+        }
         let now = core.situation();
         let step = if core.check_writable().is_ok() { decide(&now) } else { Step::default() };
         // One that is under way frees what it has found empty: until then this is no news.
@@ -59,12 +66,14 @@ pub(crate) fn run(core: &Core) {
             core.requests.pause(if is_long { IDLE_LONG } else { IDLE });
             continue;
         };
-        let gained = core.reclaim(work).unwrap_or_else(|error| {
+        let gained = core.reclaim(work, &mut buffers).unwrap_or_else(|error| {
             tracing::warn!(?step, %error, "reclaiming space failed");
             false
         });
         core.space.set_in_vain(!gained);
-        if !gained {
+        if gained {
+            gained_at = Instant::now();
+        } else {
             let until = Instant::now() + IN_VAIN;
             loop {
                 core.requests.pause(IN_VAIN_TIGHT);
@@ -113,13 +122,13 @@ impl Core {
     }
 
     /// Empties segments; whether any were.
-    fn reclaim(&self, work: Defragment) -> Result<bool> {
+    fn reclaim(&self, work: Defragment, buffers: &mut Buffers) -> Result<bool> {
         let Defragment { min_dead_ratio, max_bytes, duty } = work;
         // Asked anew each time: writers may have come to wait.
         let duty = || if self.space.slows_writers() { 1.0 } else { duty };
         let pace = Pace::new(self, &duty);
         let options = DefragmentOptions { min_dead_ratio, max_bytes };
-        let report = self.defragment(&options, &|progress| {
+        let report = self.defragment_with(buffers, &options, &|progress| {
             pace.step(progress.device_bytes);
             if self.requests.is_closed() { Continue::No } else { Continue::Yes }
         })?;

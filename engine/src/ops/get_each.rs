@@ -3,6 +3,8 @@
 //! Invariants: those of [one read](super::get), for each key; keys are looked up [`TOGETHER`] at a time, and the disk
 //! is asked for about [`MOST_BYTES`] before the first of them is read.
 
+use smallvec::SmallVec;
+
 use crate::core::Core;
 use crate::error::Result;
 use crate::index::{Approach, Entry, Slot, key_hash};
@@ -84,18 +86,20 @@ impl Core {
             }
         }
         all.iter().filter_map(|sought| sought.approach).for_each(|approach| approach.find_place());
-        let mut asked_bytes = 0;
+        let (mut asked_bytes, mut records) = (0, SmallVec::<[Location; TOGETHER]>::new());
         for (sought, key) in all.iter_mut().zip(keys) {
             sought.entry = sought.approach.and_then(|approach| approach.entry(key.as_ref()));
             if let Some(Slot::Value(at)) = sought.entry.map(Entry::decode) {
                 if !reads || asked_bytes >= MOST_BYTES {
-                    self.store.value_log.prefetch(Location(at));
+                    records.push(Location(at));
                 } else if self.store.value_log.expect(Location(at)) {
                     sought.is_fetched = true;
                     asked_bytes += Location(at).allocated();
                 }
             }
         }
+        // In a loop of their own: each misses the TLB, and only those that follow closely wait for that side by side.
+        records.iter().for_each(|record| self.store.value_log.prefetch(*record));
         let (mut later, mut buffer) = (Vec::new(), Vec::new());
         let (mut hits, mut misses) = (0, 0);
         for ((sought, key), number) in all.iter().zip(keys).zip(first..) {

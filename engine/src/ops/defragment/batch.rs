@@ -50,7 +50,7 @@ impl Core {
         work: &mut Work<'_>,
     ) -> Result<Outcome> {
         let log = &self.store.value_log;
-        let mut batch = log.begin_copy(std::mem::take(&mut work.copies));
+        let mut batch = log.begin_copy(std::mem::take(&mut work.buffers.copies));
         let mut slots = Vec::with_capacity(locations.len());
         for location in locations {
             slots.push(batch.place(location.allocated())?);
@@ -64,7 +64,7 @@ impl Core {
     /// The same for records that were read and checked.
     pub(super) fn move_live(&self, live: &mut Live, work: &mut Work<'_>) -> Result<Outcome> {
         let locations = live.sort();
-        let mut batch = self.store.value_log.begin_copy(std::mem::take(&mut work.copies));
+        let mut batch = self.store.value_log.begin_copy(std::mem::take(&mut work.buffers.copies));
         let mut slots = Vec::with_capacity(locations.len());
         for location in &locations {
             slots.push(batch.place(location.allocated())?);
@@ -112,7 +112,7 @@ impl Core {
             }
         }
         // From here on its segments may be reported as empty again.
-        work.copies = batch.into_buffer();
+        work.buffers.copies = batch.into_buffer();
         Ok(Outcome::Done)
     }
 

@@ -51,16 +51,21 @@ pub(crate) struct Defragmenting {
 /// Asked between steps; may sleep.
 pub(crate) type Control<'a> = dyn Fn(DefragmentProgress) -> Continue + 'a;
 
+/// What batches hold their records in, one after the other: new memory for each would cost more than to fill it, most of
+/// all where it is short.
+#[derive(Default)]
+pub(crate) struct Buffers {
+    live: Live,
+    copies: Vec<u8>,
+}
+
 /// A defragment under way.
 struct Work<'a> {
     report: DefragmentReport,
     progress: DefragmentProgress,
     control: &'a Control<'a>,
     damaged: Vec<u32>,
-    /// What the batches hold their records in, one after the other: new memory for each would cost more than
-    /// to fill it, most of all where it is short.
-    live: Live,
-    copies: Vec<u8>,
+    buffers: Buffers,
     /// A record of this batch had to stay for want of room in an append region.
     no_room: bool,
 }
@@ -72,8 +77,7 @@ impl<'a> Work<'a> {
             progress: DefragmentProgress::default(),
             control,
             damaged: Vec::new(),
-            live: Live::default(),
-            copies: Vec::new(),
+            buffers: Buffers::default(),
             no_room: false,
         }
     }
@@ -102,6 +106,16 @@ impl Core {
         options: &DefragmentOptions,
         control: &Control<'_>,
     ) -> Result<DefragmentReport> {
+        self.defragment_with(&mut Buffers::default(), options, control)
+    }
+
+    /// The same for who does it again and again.
+    pub(crate) fn defragment_with(
+        &self,
+        buffers: &mut Buffers,
+        options: &DefragmentOptions,
+        control: &Control<'_>,
+    ) -> Result<DefragmentReport> {
         let ratio = options.min_dead_ratio;
         if !(0.0..=1.0).contains(&ratio) {
             return Err(Error::invalid(format!("min_dead_ratio is {ratio}; it must be 0 to 1")));
@@ -110,8 +124,9 @@ impl Core {
         let mut state = self.defragmenting.lock();
         drop(hurry);
         let started = Instant::now();
-        let mut work = Work::new(control);
+        let mut work = Work { buffers: std::mem::take(buffers), ..Work::new(control) };
         let result = self.empty_segments(options, &mut state, &mut work);
+        *buffers = work.buffers;
         state.damaged.extend(&work.damaged);
         let mut report = work.report;
         report.duration_us = started.elapsed().as_micros() as u64;
@@ -203,7 +218,7 @@ impl Core {
     /// Empties the segments of one batch, or one after the other if the disk has no room for all.
     fn empty_batch(&self, batch: &[SegmentUse], work: &mut Work<'_>) -> Result<Outcome> {
         work.no_room = false;
-        let mut live = std::mem::take(&mut work.live);
+        let mut live = std::mem::take(&mut work.buffers.live);
         live.clear();
         for segment in batch {
             if !self.survey(segment, &mut live, work) {
@@ -212,7 +227,7 @@ impl Core {
         }
         self.delete_expired(&mut live);
         let moved = self.move_live(&mut live, work);
-        work.live = live;
+        work.buffers.live = live;
         let moved = match moved {
             Err(error) if batch::is_full(&error) && batch.len() > 1 => {
                 for one in batch.chunks(1) {
