@@ -39,6 +39,8 @@ pub struct Load {
     pub single_calls: AtomicU64,
     /// Memory of requests and answers.
     pub bytes: AtomicU64,
+    /// The number of its last read from the disk among those of all connections; 0: it has had none.
+    pub last_cold_read: AtomicU64,
 }
 
 impl Caller {

@@ -85,6 +85,16 @@ impl Holding {
         }))
     }
 
+    /// That of a request, by its extensions.
+    pub(crate) fn of(buffers: &Arc<Buffers>, extensions: &http::Extensions) -> Self {
+        extensions.get().cloned().unwrap_or_else(|| Self::new(buffers, Arc::default()))
+    }
+
+    /// What the call's connection has under way.
+    pub(crate) fn connection(&self) -> &Load {
+        &self.0.connection
+    }
+
     /// So much more of a request has come. Refused, and not held, beyond the connection's share.
     pub(crate) fn hold_request(&self, bytes: usize) -> Result<(), ApiError> {
         self.0.hold(&self.0.request_bytes, bytes as u64)

@@ -91,6 +91,7 @@ async fn metrics(Shared(node): Shared<Arc<Node>>) -> String {
     for (name, kind, value) in node.buffers.figures() {
         gauge(name, kind, value);
     }
+    gauge("cold_read_limit", "gauge", node.pool.cold_limit.limit() as u64);
     gauge("ready", "gauge", u64::from(not_ready(&node).is_none()));
     gauge("lease_left_seconds", "gauge", node.ownership.lease_left().as_secs());
     gauge("shards", "gauge", node.ownership.table().shards().len() as u64);

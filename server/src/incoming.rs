@@ -2,10 +2,12 @@
 //!
 //! Invariants: `TCP_NODELAY` is set (the transport's own setting is ignored for streams of
 //! connections); once the kill token is cancelled, or its time is up, a connection fails at the
-//! next moment it is looked at, and it is looked at then; a write waits for company at most once.
+//! next moment it is looked at, and it is looked at then.
+
+mod outbox;
 
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
@@ -18,13 +20,15 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpIncoming};
 use vmemkv_secure::{Caller, Door, Load, Wire};
 
+use self::outbox::Outbox;
+
 /// How often an idle TCP connection is probed by the kernel.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// How long to wait after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// A write of less than this costs about as much as one of several times as many bytes.
+/// HTTP/2 sends a value below this size in one write with its status.
 const SMALL_WRITE_BYTES: usize = 1 << 10;
 
 /// The connections of `listener`; each ends when `kill` is cancelled or after `lifetime`.
@@ -52,13 +56,11 @@ pub(crate) fn connections(
 
 /// A connection that can be cut from outside.
 pub(crate) struct Connection {
-    stream: vmemkv_secure::Connection,
+    outbox: Outbox<vmemkv_secure::Connection>,
     killed: Pin<Box<WaitForCancellationFutureOwned>>,
     expired: Option<Pin<Box<tokio::time::Sleep>>>,
     is_cut: bool,
     load: Arc<Load>,
-    /// The write that is to come has waited for company.
-    has_waited: bool,
 }
 
 impl Connection {
@@ -69,8 +71,7 @@ impl Connection {
     ) -> Self {
         Self {
             load: stream.connect_info().load,
-            has_waited: false,
-            stream,
+            outbox: Outbox::new(stream),
             // A token of its own: waiting on it takes no lock that other connections share.
             killed: Box::pin(kill.child_token().cancelled_owned()),
             expired: lifetime.map(|lifetime| Box::pin(tokio::time::sleep(lifetime))),
@@ -86,15 +87,10 @@ impl Connection {
         self.is_cut
     }
 
-    /// Whether a small write lets the tasks that are ready go first, because the connection has more calls under way: their
-    /// answers then share its system call, here and at the caller. Those of one group commit are ready together.
-    fn waits_for_company(&mut self, cx: &mut Context<'_>, bytes: usize) -> bool {
-        self.has_waited = !self.has_waited
-            && bytes < SMALL_WRITE_BYTES
-            && self.load.single_calls.load(Ordering::Relaxed) > 0
-            // Its first poll has the runtime wake this task once the others have had their turn.
-            && pin!(tokio::task::yield_now()).poll(cx).is_pending();
-        self.has_waited
+    /// Whether another write is likely to follow one of so many bytes: the status behind a value, or the answers of other
+    /// calls. Those of one group commit are ready together. A lone small answer waits for nobody.
+    fn expects_more(&self, bytes: usize) -> bool {
+        bytes >= SMALL_WRITE_BYTES || self.load.single_calls.load(Ordering::Relaxed) > 0
     }
 
     /// What an operation says: pending ones are given up when the connection is cut.
@@ -119,25 +115,18 @@ impl AsyncRead for Connection {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
-        let outcome = Pin::new(&mut self.stream).poll_read(cx, buf);
+        let outcome = self.outbox.poll_read(cx, buf);
         self.outcome(cx, outcome)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.is_cut {
-            return Poll::Ready(Err(cut()));
-        }
-        if self.waits_for_company(cx, buf.len()) {
-            return Poll::Pending;
-        }
-        let outcome = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.outcome(cx, outcome)
+        self.poll_write_vectored(cx, &[io::IoSlice::new(buf)])
     }
 
     fn poll_write_vectored(
@@ -148,22 +137,20 @@ impl AsyncWrite for Connection {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
-        if self.waits_for_company(cx, bufs.iter().map(|buf| buf.len()).sum()) {
-            return Poll::Pending;
-        }
-        let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        let expects_more = self.expects_more(bufs.iter().map(|buf| buf.len()).sum());
+        let outcome = self.outbox.poll_write(cx, bufs, expects_more);
         self.outcome(cx, outcome)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        self.outbox.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
-        let outcome = Pin::new(&mut self.stream).poll_flush(cx);
+        let outcome = self.outbox.poll_flush(cx);
         self.outcome(cx, outcome)
     }
 
@@ -171,7 +158,7 @@ impl AsyncWrite for Connection {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
-        let outcome = Pin::new(&mut self.stream).poll_shutdown(cx);
+        let outcome = self.outbox.poll_shutdown(cx);
         self.outcome(cx, outcome)
     }
 }
@@ -180,7 +167,7 @@ impl Connected for Connection {
     type ConnectInfo = Caller;
 
     fn connect_info(&self) -> Caller {
-        self.stream.connect_info()
+        self.outbox.stream.connect_info()
     }
 }
 
@@ -215,17 +202,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_small_write_beside_other_calls_waits_and_only_once() {
-        use futures::FutureExt as _;
-        use tokio::io::AsyncWriteExt as _;
-
-        let (mut connection, _client) = pair(&CancellationToken::new(), None).await;
-        connection.write_u8(0).await.unwrap();
-        let load = Arc::clone(&connection.load);
-        let mut waits = |bytes: usize| connection.write(&vec![0; bytes]).now_or_never().is_none();
-        assert!(!waits(1));
-        load.single_calls.store(1, Ordering::Relaxed);
-        assert_eq!([SMALL_WRITE_BYTES, 1, 1, 1].map(waits), [false, true, false, true]);
+    async fn only_a_lone_small_answer_waits_for_nobody() {
+        let (connection, _client) = pair(&CancellationToken::new(), None).await;
+        let waits = || [1, SMALL_WRITE_BYTES].map(|bytes| connection.expects_more(bytes));
+        assert_eq!(waits(), [false, true]);
+        connection.load.single_calls.store(1, Ordering::Relaxed);
+        assert_eq!(waits(), [true, true]);
     }
 
     #[tokio::test]

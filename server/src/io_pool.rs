@@ -4,18 +4,20 @@
 //! own bound, so that stalled puts cannot starve reads, nor the deletes that they wait for, nor long jobs
 //! either; a panic of the work becomes INTERNAL.
 
-mod overflow;
+mod cold_limit;
 mod relay;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::available_parallelism;
+use std::time::Instant;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinHandle;
 use vmemkv_proto::ApiError;
+use vmemkv_secure::Load;
 
-use self::overflow::Overflow;
+use self::cold_limit::ColdLimit;
 use self::relay::Relay;
 
 /// Most long jobs of operators (verifications, checkpoints) at a time, and as many checksums.
@@ -27,15 +29,12 @@ const STRUCTURE_JOBS: usize = 2;
 /// Most pieces of moves that are read or taken at a time.
 const MOVE_JOBS: usize = 4;
 
-/// Of so many cold reads one runs as other work does.
-const COLD_FOR_EACH_PROMPT: usize = 32;
-
 /// Which bound work counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     /// Chunks of scans, and changes for watchers.
     Read,
-    /// Reads of single values from the disk. Many at a time give way to all else: see [`Overflow`].
+    /// Reads of single values from the disk. See [`IoPool::read_cold`].
     Cold,
     /// Writes that take space. On a full disk each may wait for seconds until there is some.
     Write,
@@ -57,8 +56,6 @@ pub(crate) enum Class {
 pub(crate) struct IoPool {
     read: Arc<Semaphore>,
     cold: Arc<Semaphore>,
-    /// Cold reads that do not go to the overflow.
-    prompt: Arc<Semaphore>,
     write: Arc<Semaphore>,
     delete: Arc<Semaphore>,
     checksum: Arc<Semaphore>,
@@ -67,7 +64,8 @@ pub(crate) struct IoPool {
     moves: Arc<Semaphore>,
     control: Arc<Semaphore>,
     writes: Relay,
-    overflow: Overflow,
+    /// How many cold reads may be under way now.
+    pub(crate) cold_limit: Arc<ColdLimit>,
 }
 
 impl Class {
@@ -80,10 +78,10 @@ impl Class {
 impl IoPool {
     /// A pool with at most `threads` for scans, and as many each for cold reads, puts and deletes.
     pub(crate) fn new(threads: usize) -> Self {
+        let processors = available_parallelism().map_or(1, usize::from);
         Self {
             read: Arc::new(Semaphore::new(threads)),
             cold: Arc::new(Semaphore::new(threads)),
-            prompt: Arc::new(Semaphore::new(threads.div_ceil(COLD_FOR_EACH_PROMPT))),
             write: Arc::new(Semaphore::new(threads)),
             delete: Arc::new(Semaphore::new(threads)),
             checksum: Arc::new(Semaphore::new(LONG_JOBS)),
@@ -92,7 +90,7 @@ impl IoPool {
             moves: Arc::new(Semaphore::new(MOVE_JOBS)),
             control: Arc::new(Semaphore::new(1)),
             writes: Relay::default(),
-            overflow: Overflow::default(),
+            cold_limit: Arc::new(ColdLimit::new(threads, processors)),
         }
     }
 
@@ -103,11 +101,7 @@ impl IoPool {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let prompt = (class == Class::Cold).then(|| Arc::clone(&self.prompt).try_acquire_owned());
-        let (permit, overflows) = match prompt {
-            Some(Ok(permit)) => (permit, false),
-            taken => (self.room(class).await?, taken.is_some()),
-        };
+        let permit = self.room(class).await?;
         let work = vmemkv_trace::carried(move || {
             let result = work();
             drop(permit);
@@ -115,8 +109,10 @@ impl IoPool {
         });
         let ended = match class {
             Class::Write | Class::Delete => self.writes.run(work).await,
-            _ if overflows => joined(self.overflow.spawn(work)).await,
-            _ => joined(tokio::task::spawn_blocking(work)).await,
+            _ => match tokio::task::spawn_blocking(work).await {
+                Ok(result) => Some(Ok(result)),
+                Err(error) => error.try_into_panic().ok().map(Err),
+            },
         };
         match ended {
             Some(Ok(result)) => Ok(result),
@@ -126,6 +122,26 @@ impl IoPool {
             }
             None => Err(closing()),
         }
+    }
+
+    /// Runs a read of one value from the disk as by [`run`](Self::run), once the [limit](ColdLimit) lets it.
+    pub(crate) async fn read_cold<T: Send + 'static>(
+        &self,
+        connection: &Load,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let place = vmemkv_trace::waiting(self.cold_limit.place(connection, Instant::now()));
+        let place = place.await.map_err(|_| closing())?;
+        // With its place: a read goes on when its caller has gone.
+        let timed = move || {
+            let began = Instant::now();
+            (read(), began.elapsed(), place)
+        };
+        let began = Instant::now();
+        let (found, work, place) = self.run(Class::Cold, timed).await?;
+        let now = Instant::now();
+        place.done(now - began, work, now);
+        Ok(found)
     }
 
     /// Has a write run as by [`run`](Self::run), and does not wait for its end: it tells its caller by itself, who is
@@ -166,7 +182,7 @@ impl IoPool {
     pub(crate) fn close(&self) {
         self.read.close();
         self.cold.close();
-        self.prompt.close();
+        self.cold_limit.close();
         self.write.close();
         self.delete.close();
         self.checksum.close();
@@ -175,11 +191,6 @@ impl IoPool {
         self.moves.close();
         self.control.close();
     }
-}
-
-/// What a job returns, or its panic; `None` if the runtime ends first.
-async fn joined<T>(job: JoinHandle<T>) -> Option<std::thread::Result<T>> {
-    job.await.map_or_else(|error| error.try_into_panic().ok().map(Err), |result| Some(Ok(result)))
 }
 
 /// The refusal of a server that ends.
@@ -212,6 +223,7 @@ impl Drop for CancelOnDrop {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
+    use std::time::Duration;
 
     use vmemkv_proto::ErrorKind;
 
@@ -231,15 +243,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lone_cold_read_runs_as_others_do_and_one_beside_it_gives_way() {
-        // SAFETY: it asks about this thread, and touches no memory.
-        let gives_way = || unsafe { libc::sched_getscheduler(0) } == libc::SCHED_IDLE;
-        let pool = IoPool::new(1);
-        let (release, blocked) = mpsc::channel();
-        let first = pool.run(Class::Cold, move || blocked.recv().map(|()| gives_way()));
-        let second = pool.run(Class::Cold, move || release.send(()).map(|()| gives_way()));
-        assert_eq!(tokio::join!(biased; first, second), (Ok(Ok(false)), Ok(Ok(true))));
-        assert_eq!(pool.run(Class::Cold, gives_way).await, Ok(false));
+    async fn cold_reads_give_way_for_the_runtime_and_not_for_the_disk() {
+        const MOST: usize = 10_000;
+        // The limit once it has fallen, if a read takes so long, and the runtime is busy for so long meanwhile.
+        let limit = async |disk_ms, busy_ms| {
+            let (pool, storm) = (IoPool::new(MOST), Load::default());
+            let pause = |ms| move || std::thread::sleep(Duration::from_millis(ms));
+            for _ in 0..1000 {
+                pool.cold_limit.note_request(&Load::default());
+                let read = pool.read_cold(&storm, pause(disk_ms));
+                tokio::join!(biased; read, async { pause(busy_ms)() }).0.unwrap();
+                if pool.cold_limit.limit() < MOST {
+                    break;
+                }
+            }
+            pool.cold_limit.limit()
+        };
+        assert!(limit(0, 2).await < MOST);
+        assert!(limit(10, 12).await >= 10 * available_parallelism().unwrap().get());
     }
 
     #[tokio::test]

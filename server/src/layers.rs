@@ -89,6 +89,7 @@ where
             }
         }
         if path.starts_with("/vmemkv.v1.Kv/") {
+            node.pool.cold_limit.note_request(&load);
             let holding = Holding::new(&node.buffers, load);
             request.extensions_mut().insert(holding.clone());
             guard.holding = Some(holding.clone());

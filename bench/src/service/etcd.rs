@@ -4,12 +4,9 @@
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
-use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::Channel;
-use tonic_prost::ProstCodec;
 
-use super::work::{Frame, KEYS_PER_FRAME, Op, Work, check_value};
+use super::calls::{Calls, beside};
+use super::work::{KEYS_PER_FRAME, Op, Work, check_value};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -70,57 +67,57 @@ struct CompactionRequest {
 struct CompactionResponse {}
 
 /// One connection's work.
-pub(super) async fn run(channel: Channel, work: &mut Work) -> Result<()> {
+pub(super) async fn run(address: &str, work: &mut Work) -> Result<()> {
     let (op, value_bytes) = (work.plan.op, work.plan.value_bytes);
-    let call = |frame: &Frame| {
-        let (channel, key) = (channel.clone(), frame.keys[0].clone());
-        let value = frame.values.first().cloned();
-        async move {
-            if let Some(value) = value {
-                let _: PutResponse = call(channel, PUT, PutRequest { key, value }).await?;
-                return Ok(1);
-            }
-            let request = match op {
-                Op::Scan => {
-                    let range_end = Bytes::from_static(&[0]);
-                    RangeRequest { key, range_end, limit: KEYS_PER_FRAME as i64 }
-                }
-                _ => RangeRequest { key, ..RangeRequest::default() },
-            };
-            let found: RangeResponse = call(channel, RANGE, request).await?;
-            found.kvs.iter().try_for_each(|found| check_value(&found.value, value_bytes))?;
-            Ok(found.kvs.len())
+    let (calls, connection) = Calls::connect(address).await?;
+    beside(connection, work.by_calls(|key, value| call(&calls, op, key, value, value_bytes))).await
+}
+
+/// How many keys were answered.
+async fn call(
+    calls: &Calls,
+    op: Op,
+    key: Bytes,
+    value: Option<Bytes>,
+    value_bytes: usize,
+) -> Result<usize> {
+    if let Some(value) = value {
+        let _: PutResponse = calls.unary(PUT, PutRequest { key, value }).await?;
+        return Ok(1);
+    }
+    let request = match op {
+        Op::Scan => {
+            let range_end = Bytes::from_static(&[0]);
+            RangeRequest { key, range_end, limit: KEYS_PER_FRAME as i64 }
         }
+        _ => RangeRequest { key, ..RangeRequest::default() },
     };
-    work.by_calls(call).await
+    let found: RangeResponse = calls.unary(RANGE, request).await?;
+    found.kvs.iter().try_for_each(|found| check_value(&found.value, value_bytes))?;
+    Ok(found.kvs.len())
 }
 
 /// Whether it answers a linearizable read.
-pub(super) async fn is_ready(channel: Channel) -> Result<()> {
-    let request = RangeRequest { key: Bytes::from_static(b"k"), ..RangeRequest::default() };
-    let found: RangeResponse = call(channel, RANGE, request).await?;
+pub(super) async fn is_ready(address: &str) -> Result<()> {
+    let (calls, connection) = Calls::connect(address).await?;
+    let found = beside(connection, read_nothing(&calls)).await?;
     ensure!(found.kvs.is_empty(), "it is not empty");
     Ok(())
 }
 
 /// Lets it forget all but the newest value of each key. It keeps them otherwise, until its quota is used up and it
 /// takes no more.
-pub(super) async fn forget_old_values(channel: Channel) -> Result<()> {
-    let request = RangeRequest { key: Bytes::from_static(b"k"), ..RangeRequest::default() };
-    let found: RangeResponse = call(channel.clone(), RANGE, request).await?;
-    let revision = found.header.context("an answer without a header")?.revision;
-    let request = CompactionRequest { revision, physical: true };
-    let _: CompactionResponse = call(channel, COMPACT, request).await?;
-    Ok(())
+pub(super) async fn forget_old_values(address: &str) -> Result<()> {
+    let (calls, connection) = Calls::connect(address).await?;
+    let compact = async {
+        let header = read_nothing(&calls).await?.header.context("an answer without a header")?;
+        let request = CompactionRequest { revision: header.revision, physical: true };
+        calls.unary::<CompactionResponse>(COMPACT, request).await
+    };
+    beside(connection, compact).await.map(drop)
 }
 
-async fn call<A, B>(channel: Channel, path: &'static str, request: A) -> Result<B>
-where
-    A: Message + 'static,
-    B: Message + Default + 'static,
-{
-    let mut grpc = Grpc::new(channel);
-    grpc.ready().await?;
-    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::<A, B>::default());
-    Ok(grpc.unary(tonic::Request::new(request), path, codec).await?.into_inner())
+async fn read_nothing(calls: &Calls) -> Result<RangeResponse> {
+    let key = Bytes::from_static(b"k");
+    calls.unary(RANGE, RangeRequest { key, ..RangeRequest::default() }).await
 }

@@ -4,6 +4,7 @@
 //! Invariants: every target gets the same keys, the same values and the same number of frames under way;
 //! each answer is read and checked; targets take turns, so that all see the same hour of the machine.
 
+mod calls;
 mod cell;
 mod direct;
 mod etcd;

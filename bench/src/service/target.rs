@@ -23,6 +23,9 @@ use crate::task::Task;
 /// How long a target may take to start.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Bytes of an answer that may be on their way, and of all answers of a connection.
+pub(super) const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+pub(super) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Connections that load, and what each has under way.
 const LOADERS: u64 = 4;
 const LOAD_IN_FLIGHT: usize = 16;
@@ -116,7 +119,7 @@ impl Target {
     async fn is_ready(&self) -> Result<()> {
         match self.name {
             TargetName::Redis => redis::is_ready(&self.address).await,
-            TargetName::Etcd => etcd::is_ready(connect(&self.address).await?).await,
+            TargetName::Etcd => etcd::is_ready(&self.address).await,
             _ => Ok(()),
         }
     }
@@ -135,7 +138,7 @@ impl Target {
     /// After a window: does what whoever runs such a server would let it do now and then.
     pub(super) async fn tidy(&self, op: Op) -> Result<()> {
         if self.name == TargetName::Etcd && op.writes() {
-            etcd::forget_old_values(connect(&self.address).await?).await?;
+            etcd::forget_old_values(&self.address).await?;
         }
         Ok(())
     }
@@ -178,8 +181,8 @@ impl Target {
             let task = tokio::spawn(async move {
                 match name {
                     TargetName::Redis => redis::run(&address, &mut work).await?,
-                    TargetName::Etcd => etcd::run(connect(&address).await?, &mut work).await?,
-                    _ => vmemkv::run(connect(&address).await?, &mut work).await?,
+                    TargetName::Etcd => etcd::run(&address, &mut work).await?,
+                    _ => vmemkv::run(&address, &mut work).await?,
                 }
                 Ok::<_, anyhow::Error>(work.tally)
             });
@@ -191,15 +194,15 @@ impl Target {
 
 /// A connection for gRPC, with room for large frames.
 pub(super) async fn connect(address: &str) -> Result<Channel> {
-    connect_with(address, 8 << 20).await
+    connect_with(address, STREAM_WINDOW_BYTES).await
 }
 
-/// The same with room for so many bytes of an answer that nobody takes. Those of a connection share 16 MiB.
+/// The same with room for so many bytes of an answer that nobody takes.
 pub(super) async fn connect_with(address: &str, stream_window: u32) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .tcp_nodelay(true)
         .max_frame_size(HTTP2_FRAME_BYTES)
         .initial_stream_window_size(stream_window)
-        .initial_connection_window_size(16 << 20);
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     endpoint.connect().await.with_context(|| format!("connect to {address}"))
 }

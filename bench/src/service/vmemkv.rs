@@ -11,19 +11,25 @@ use vmemkv_proto::limits::MAX_MESSAGE_BYTES;
 use vmemkv_proto::v1;
 use vmemkv_proto::v1::kv_client::KvClient;
 
+use super::calls::{Calls, beside};
+use super::target::connect;
 use super::work::{Frame, KEYS_PER_FRAME, Op, Work, check_value};
 
+const GET: &str = "/vmemkv.v1.Kv/Get";
+const PUT: &str = "/vmemkv.v1.Kv/Put";
+const SCAN: &str = "/vmemkv.v1.Kv/Scan";
+
 /// One connection's work.
-pub(super) async fn run(channel: Channel, work: &mut Work) -> Result<()> {
-    let client = KvClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    match work.plan.op {
-        Op::Get => gets(&client, work).await,
-        Op::Put => puts(&client, work).await,
-        Op::Scan => scans(&client, work).await,
-        Op::BatchGet => batch_gets(client, work).await,
-        Op::BatchPut => batch_puts(client, work).await,
+pub(super) async fn run(address: &str, work: &mut Work) -> Result<()> {
+    let (op, value_bytes) = (work.plan.op, work.plan.value_bytes);
+    match op {
+        Op::BatchGet => batch_gets(client_of_streams(address).await?, work).await,
+        Op::BatchPut => batch_puts(client_of_streams(address).await?, work).await,
+        Op::Get | Op::Put | Op::Scan => {
+            let (calls, connection) = Calls::connect(address).await?;
+            let all = work.by_calls(|key, value| call(&calls, op, key, value, value_bytes));
+            beside(connection, all).await
+        }
     }
 }
 
@@ -34,49 +40,35 @@ pub(super) async fn is_ready(channel: Channel) -> Result<()> {
     Ok(())
 }
 
-async fn gets(client: &KvClient<Channel>, work: &mut Work) -> Result<()> {
-    let value_bytes = work.plan.value_bytes;
-    let call = |frame: &Frame| {
-        let (mut client, key) = (client.clone(), frame.keys[0].clone());
-        async move {
-            let found = client.get(v1::GetRequest { key, route: None }).await?.into_inner();
-            check_value(&found.value.context("a key is missing")?, value_bytes)?;
-            Ok(1)
-        }
-    };
-    work.by_calls(call).await
+/// How many keys were answered.
+async fn call(
+    calls: &Calls,
+    op: Op,
+    key: Bytes,
+    value: Option<Bytes>,
+    value_bytes: usize,
+) -> Result<usize> {
+    if let Some(value) = value {
+        let request = v1::PutRequest { key, value, ..v1::PutRequest::default() };
+        let _: v1::PutResponse = calls.unary(PUT, request).await?;
+        return Ok(1);
+    }
+    if op == Op::Get {
+        let found: v1::GetResponse = calls.unary(GET, v1::GetRequest { key, route: None }).await?;
+        check_value(&found.value.context("a key is missing")?, value_bytes)?;
+        return Ok(1);
+    }
+    let request = v1::ScanRequest { start: key, limit: KEYS_PER_FRAME, ..Default::default() };
+    let parts: Vec<v1::ScanResponse> = calls.streamed(SCAN, request).await?;
+    let entries = parts.iter().flat_map(|part| &part.entries);
+    entries.clone().try_for_each(|entry| check_value(&entry.value, value_bytes))?;
+    Ok(entries.count())
 }
 
-async fn puts(client: &KvClient<Channel>, work: &mut Work) -> Result<()> {
-    let call = |frame: &Frame| {
-        let (mut client, key) = (client.clone(), frame.keys[0].clone());
-        let value = frame.values[0].clone();
-        async move {
-            client.put(v1::PutRequest { key, value, ..v1::PutRequest::default() }).await?;
-            Ok(1)
-        }
-    };
-    work.by_calls(call).await
-}
-
-async fn scans(client: &KvClient<Channel>, work: &mut Work) -> Result<()> {
-    let value_bytes = work.plan.value_bytes;
-    let call = |frame: &Frame| {
-        let (mut client, start) = (client.clone(), frame.keys[0].clone());
-        async move {
-            let request =
-                v1::ScanRequest { start, limit: KEYS_PER_FRAME, ..v1::ScanRequest::default() };
-            let mut parts = client.scan(request).await?.into_inner();
-            let mut found = 0;
-            while let Some(part) = parts.message().await? {
-                found += part.entries.len();
-                let mut entries = part.entries.iter();
-                entries.try_for_each(|entry| check_value(&entry.value, value_bytes))?;
-            }
-            Ok(found)
-        }
-    };
-    work.by_calls(call).await
+async fn client_of_streams(address: &str) -> Result<KvClient<Channel>> {
+    Ok(KvClient::new(connect(address).await?)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES))
 }
 
 /// Frames of a stream that are under way, with how many keys of each were answered.

@@ -259,9 +259,12 @@ impl Work {
         check_value(value, self.plan.value_bytes)
     }
 
-    /// Does a call for each frame, as many at once as may be under way; `call` answers how many keys it was
-    /// answered.
-    pub(super) async fn by_calls<F>(&mut self, call: impl Fn(&Frame) -> F) -> Result<()>
+    /// Does a call for each frame, as many at once as may be under way; `call` gets its key, and the value of a write,
+    /// and answers how many keys it was answered.
+    pub(super) async fn by_calls<F>(
+        &mut self,
+        call: impl Fn(Bytes, Option<Bytes>) -> F,
+    ) -> Result<()>
     where
         F: Future<Output = Result<usize>>,
     {
@@ -270,7 +273,7 @@ impl Work {
             while under_way.len() < self.in_flight
                 && let Some(frame) = self.next()
             {
-                let answered = call(&frame);
+                let answered = call(frame.keys[0].clone(), frame.values.first().cloned());
                 under_way.push(async move { (frame, answered.await) });
             }
             let Some((frame, answered)) = under_way.next().await else { return Ok(()) };

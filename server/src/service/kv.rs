@@ -78,12 +78,12 @@ fn refused(node: &Node, error: &ApiError) -> Status {
 
 /// The answer of a single call, if there is room for its value among the buffers. One that has a value has changed nothing.
 fn held<T>(
-    holding: Option<Holding>,
+    holding: &Holding,
     answer: Result<T, ApiError>,
     value: impl FnOnce(&T) -> &Option<Bytes>,
 ) -> Result<T, ApiError> {
     let answer = answer?;
-    if let (Some(holding), Some(value)) = (holding, value(&answer)) {
+    if let Some(value) = value(&answer) {
         holding.hold_answer(value.len())?;
     }
     Ok(answer)
@@ -115,27 +115,27 @@ impl Kv for KvService {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let holding = request.extensions().get::<Holding>().cloned();
-        let answer = point::get(&self.node, request.into_inner()).await;
-        self.answer(held(holding, answer, |answer| &answer.value))
+        let holding = Holding::of(&self.node.buffers, request.extensions());
+        let answer = point::get(&self.node, holding.connection(), request.into_inner()).await;
+        self.answer(held(&holding, answer, |answer| &answer.value))
     }
 
     async fn put(
         &self,
         request: Request<v1::PutRequest>,
     ) -> Result<Response<v1::PutResponse>, Status> {
-        let holding = request.extensions().get::<Holding>().cloned();
+        let holding = Holding::of(&self.node.buffers, request.extensions());
         let answer = point::put(&self.node, request.into_inner()).await;
-        self.answer(held(holding, answer, |answer| &answer.current))
+        self.answer(held(&holding, answer, |answer| &answer.current))
     }
 
     async fn delete(
         &self,
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
-        let holding = request.extensions().get::<Holding>().cloned();
+        let holding = Holding::of(&self.node.buffers, request.extensions());
         let answer = point::delete(&self.node, request.into_inner()).await;
-        self.answer(held(holding, answer, |answer| &answer.current))
+        self.answer(held(&holding, answer, |answer| &answer.current))
     }
 
     async fn delete_range(

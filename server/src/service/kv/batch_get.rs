@@ -257,8 +257,9 @@ impl FrameReader {
         let is_later = |place: &usize| matches!(waiting[*place], Read::Later);
         let places: Vec<usize> = (0..waiting.len()).filter(is_later).take(window).collect();
         let (node, engine) = (&self.caller.node, &self.engine);
-        let all =
-            join_all(places.iter().map(|place| read::read(node, engine, &keys[*place]))).await;
+        let connection = self.caller.holding.connection();
+        let read = |place: &usize| read::read(node, connection, engine, &keys[*place]);
+        let all = join_all(places.iter().map(read)).await;
         for (place, found) in places.into_iter().zip(all) {
             if let Ok(Some(value)) = &found {
                 self.largest_bytes = self.largest_bytes.max(value.len());

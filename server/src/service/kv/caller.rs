@@ -59,8 +59,7 @@ impl Caller {
     /// The caller of `request`.
     pub(super) fn of<T>(node: &Arc<Node>, request: &Request<T>) -> Self {
         let deadline = request.extensions().get::<Deadline>().copied().unwrap_or_default();
-        let holding = request.extensions().get::<Holding>().cloned();
-        let holding = holding.unwrap_or_else(|| Holding::new(&node.buffers, Arc::default()));
+        let holding = Holding::of(&node.buffers, request.extensions());
         Self { node: Arc::clone(node), deadline, access: Access::of(request), holding }
     }
 

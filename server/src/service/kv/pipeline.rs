@@ -115,6 +115,7 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
             }
         };
         let (began, held) = (Instant::now(), caller.holding.take_request());
+        caller.node.pool.cold_limit.note_request(caller.holding.connection());
         let checked = frame.check();
         if order.send(answer).await.is_err() {
             caller.count_gone();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use vmemkv_proto::check::check_key;
 use vmemkv_proto::convert::{Delete, Put, Write};
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::Load;
 use vmemkv_trace::Trace;
 
 use super::read::{self, Read};
@@ -15,6 +16,7 @@ use crate::node::Node;
 /// Reads one key.
 pub(super) async fn get(
     node: &Arc<Node>,
+    connection: &Load,
     request: v1::GetRequest,
 ) -> Result<v1::GetResponse, ApiError> {
     check_key("key", &request.key)?;
@@ -29,7 +31,7 @@ pub(super) async fn get(
         Read::Done(value) => value?,
         Read::Later => {
             let _waiting = trace.phase("wait for disk or log");
-            read::read(node, &engine, &request.key).await?
+            read::read(node, connection, &engine, &request.key).await?
         }
     };
     drop(admission);

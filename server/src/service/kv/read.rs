@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use vmemkv_engine::{Engine, TryGet};
 use vmemkv_proto::ApiError;
+use vmemkv_secure::Load;
 
 use crate::engine_error::{self, Effect};
-use crate::io_pool::Class;
 use crate::node::Node;
 
 /// How often a key that is being written is asked for again before a thread waits for it.
@@ -33,9 +33,10 @@ pub(super) fn read_now(node: &Node, engine: &Engine, key: &[u8]) -> Read {
     }
 }
 
-/// Reads a key.
+/// Reads a key for a connection.
 pub(super) async fn read(
     node: &Arc<Node>,
+    connection: &Load,
     engine: &Arc<Engine>,
     key: &Bytes,
 ) -> Result<Option<Bytes>, ApiError> {
@@ -47,7 +48,7 @@ pub(super) async fn read(
         }
     }
     let (engine, key) = (Arc::clone(engine), key.clone());
-    let value = node.pool.run(Class::Cold, move || engine.get(&key)).await?;
+    let value = node.pool.read_cold(connection, move || engine.get(&key)).await?;
     value.map(|value| value.map(Bytes::from)).map_err(|error| failed(node, &error))
 }
 
