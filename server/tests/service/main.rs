@@ -12,6 +12,7 @@ mod deadline;
 mod fake_router;
 mod field_faults;
 mod harness;
+mod hot_client;
 mod increment;
 mod last_word;
 mod loading;

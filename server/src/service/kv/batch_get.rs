@@ -160,8 +160,8 @@ impl FrameReader {
             self.send().await?;
             let waits = waiting.iter().any(|read| matches!(read, Read::Later));
             self.read_waiting(keys, waiting).await?;
-            if self.largest_bytes > BATCH_GET_MESSAGE_BYTES && self.answer.results() < keys.len() {
-                // Its message is whole, and counts among the buffers from when it is sent.
+            if !self.answer.has_room_for(self.largest_bytes) && self.answer.results() < keys.len() {
+                // Not in the next turn: it is in the processor's cache now, and counts among the buffers once it is sent.
                 self.answer.flush();
                 self.send().await?;
             }

@@ -76,6 +76,11 @@ impl GetAnswer {
         self.room_for(encoded.len()).extend_from_slice(&encoded);
     }
 
+    /// Whether a value of so many bytes would join the results that are in no message yet.
+    pub(super) fn has_room_for(&self, value_bytes: usize) -> bool {
+        self.open.len() + value_bytes + ENTRY_OVERHEAD_BYTES <= BATCH_GET_MESSAGE_BYTES
+    }
+
     /// Makes a message of the results that are in none yet, if there are any.
     pub(super) fn flush(&mut self) {
         if !self.open.is_empty() {
@@ -196,6 +201,17 @@ mod tests {
         assert_eq!(counts(&[BATCH_GET_MESSAGE_BYTES / 4; 7]), [3, 3, 1]);
         assert_eq!(counts(&[10, 8 << 20, 10]), [1, 1, 1]);
         assert_eq!(counts(&[10_000, 0, 0, 0]), [4]);
+    }
+
+    #[test]
+    fn it_is_known_beforehand_which_value_begins_a_message() {
+        let (mut answer, value) = (GetAnswer::new(0, 20), [1; 16 << 10]);
+        for number in 0..20 {
+            let has_room = answer.has_room_for(value.len());
+            answer.push(Some(&value));
+            assert_eq!(has_room, answer.take().is_none(), "{number}");
+            assert_eq!(has_room, ![7, 14].contains(&number));
+        }
     }
 
     #[test]
