@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::{Disk, File};
+use super::{Direct, Disk, File};
 
 const BLOCK: u64 = 4096;
 
@@ -209,8 +209,8 @@ impl File for CapacityFile {
         self.inner.read_at(offset, buffer)
     }
 
-    fn onward(&self) -> Option<Box<dyn File>> {
-        self.inner.onward()
+    fn direct(&self) -> Option<&Direct> {
+        self.inner.direct()
     }
 
     fn fetch(&self, offset: u64, len: u64) {

@@ -8,13 +8,18 @@ use std::fs;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 
+use rustix::fs::{AtFlags, StatxFlags, statx};
 use rustix::process::{Resource, getrlimit};
 
-/// Of offset, length and memory: enough for drives with sectors of 512 and of 4,096 bytes.
-const ALIGN: usize = 4096;
+/// Enough for drives with sectors of 512 and of 4,096 bytes.
+const PAGE: usize = 4096;
 
 /// Another opening of a file.
-pub(super) struct Direct(fs::File);
+pub struct Direct {
+    pub(super) file: fs::File,
+    /// Of offset, length and memory: a power of two, at most a page.
+    pub(super) align: usize,
+}
 
 impl Direct {
     /// None where the file system has no such reads, or descriptors are short.
@@ -26,18 +31,29 @@ impl Direct {
         getrlimit(Resource::Nofile)
             .current
             .is_none_or(|most| in_use < most / 4)
-            .then_some(Self(file))
+            .then(|| Self { align: alignment(&file).unwrap_or(PAGE), file })
     }
 
     /// Fills `buffer` from `offset` on; neither need be aligned.
-    pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> Option<()> {
-        let before = (offset % ALIGN as u64) as usize;
-        let len = (before + buffer.len()).next_multiple_of(ALIGN);
-        let mut memory = Box::<[u8]>::new_uninit_slice(len + ALIGN);
-        let start = memory.as_ptr().align_offset(ALIGN);
+    pub(crate) fn read(&self, offset: u64, buffer: &mut [u8]) -> Option<()> {
+        let before = (offset % self.align as u64) as usize;
+        if (before | buffer.as_ptr().addr() | buffer.len()).is_multiple_of(self.align) {
+            let read = rustix::io::pread(&self.file, &mut *buffer, offset).ok()?;
+            return (read == buffer.len()).then_some(());
+        }
+        let len = (before + buffer.len()).next_multiple_of(self.align);
+        let mut memory = Box::<[u8]>::new_uninit_slice(len + PAGE);
+        let start = memory.as_ptr().align_offset(PAGE);
         let aligned = memory.get_mut(start..)?.get_mut(..len)?;
-        let (read, _) = rustix::io::pread(&self.0, aligned, offset - before as u64).ok()?;
+        let (read, _) = rustix::io::pread(&self.file, aligned, offset - before as u64).ok()?;
         buffer.copy_from_slice(read.get(before..before + buffer.len())?);
         Some(())
     }
+}
+
+/// What the file system asks for, if it says (Linux 6.1). Of a small record most of a page would be read for nothing.
+fn alignment(file: &fs::File) -> Option<usize> {
+    let found = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+    let align = found.stx_dio_offset_align.max(found.stx_dio_mem_align) as usize;
+    (align.is_power_of_two() && align <= PAGE).then_some(align)
 }

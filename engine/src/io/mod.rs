@@ -9,9 +9,12 @@
 mod capacity_disk;
 mod direct;
 mod durable;
+mod huge_page;
 mod lock_file;
 mod open_files;
 mod os;
+mod read_buffer;
+mod read_together;
 pub mod testing;
 
 use std::io;
@@ -20,12 +23,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use capacity_disk::CapacityDisk;
+pub use direct::Direct;
 pub use durable::{
     ASIDE_SUFFIX, create_dir_durable, create_durable, read_file, replace_file, sync_in_pieces,
 };
+pub(crate) use huge_page::HugePage;
 pub use lock_file::LockFile;
 pub use open_files::allow_open_files;
 pub use os::OsDisk;
+pub(crate) use read_buffer::ReadBuffer;
+pub(crate) use read_together::{ReadTogether, Reads};
 
 /// A directory tree on a disk.
 pub trait Disk: Send + Sync {
@@ -70,12 +77,12 @@ pub trait File: Send + Sync {
         self.read_at(offset, buffer)
     }
     /// Like [`read_at`](Self::read_at), for bytes that are not in memory and are not to come there: from the device.
+    /// Whole pages into a buffer that begins with a page are not copied on the way.
     fn read_direct(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.read_at(offset, buffer)
     }
-    /// Another opening of the file, for who reads one part after the other: there the system reads in advance what
-    /// comes next, whatever it was advised of this one. None: there is no such thing, read here.
-    fn onward(&self) -> Option<Box<dyn File>> {
+    /// The opening that such reads go through, if there is one, to make many of them at once.
+    fn direct(&self) -> Option<&Direct> {
         None
     }
     /// Asks the device for `[offset, offset + len)`, which is to be read soon, and waits for nothing. A

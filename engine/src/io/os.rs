@@ -9,8 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use super::direct::Direct;
-use super::{Disk, File};
+use super::{Direct, Disk, File};
 
 /// Keys and values are for who runs the process, and perhaps its group.
 const FILE_MODE: u32 = 0o660;
@@ -184,17 +183,12 @@ impl File for OsFile {
     }
 
     fn read_direct(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let direct = self.direct.get_or_init(|| Direct::open(&self.file)).as_ref();
-        let read = direct.and_then(|direct| direct.read(offset, buffer));
+        let read = self.direct().and_then(|direct| direct.read(offset, buffer));
         read.map_or_else(|| self.read_at(offset, buffer), Ok)
     }
 
-    fn onward(&self) -> Option<Box<dyn File>> {
-        // Advice holds for an opening, and so does what the system knows of where a reader has been.
-        let file = fs::File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd())).ok()?;
-        // Twice as far ahead. A refusal costs speed only.
-        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::Sequential);
-        Some(Box::new(Self { file, path: self.path.clone(), direct: OnceLock::new() }))
+    fn direct(&self) -> Option<&Direct> {
+        self.direct.get_or_init(|| Direct::open(&self.file)).as_ref()
     }
 
     fn fetch(&self, offset: u64, len: u64) {

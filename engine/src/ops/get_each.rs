@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::index::{Approach, Entry, Slot, key_hash};
 use crate::store::Store;
 use crate::sync::WordIndex;
-use crate::value_log::{Access, Location};
+use crate::value_log::{Access, Fetch, Location};
 
 /// Keys that are looked up side by side. More would push what comes first out of the processor's cache; a drive answers
 /// so many reads at once.
@@ -86,18 +86,20 @@ impl Core {
             }
         }
         all.iter().filter_map(|sought| sought.approach).for_each(|approach| approach.find_place());
+        let mut fetch = Fetch::default();
         let (mut asked_bytes, mut records) = (0, SmallVec::<[Location; TOGETHER]>::new());
         for (sought, key) in all.iter_mut().zip(keys) {
             sought.entry = sought.approach.and_then(|approach| approach.entry(key.as_ref()));
             if let Some(Slot::Value(at)) = sought.entry.map(Entry::decode) {
                 if !reads || asked_bytes >= MOST_BYTES {
                     records.push(Location(at));
-                } else if self.store.value_log.expect(Location(at)) {
+                } else if self.store.value_log.expect(Location(at), &mut fetch) {
                     sought.is_fetched = true;
                     asked_bytes += Location(at).allocated();
                 }
             }
         }
+        let fetched = fetch.finish();
         // In a loop of their own: each misses the TLB, and only those that follow closely wait for that side by side.
         records.iter().for_each(|record| self.store.value_log.prefetch(*record));
         let (mut later, mut buffer) = (Vec::new(), Vec::new());
@@ -118,10 +120,12 @@ impl Core {
                 later.push(number);
                 continue;
             }
-            let access = match (reads, sought.is_fetched) {
-                (false, _) => Access::AtHand,
-                (true, true) => Access::Fetched,
-                (true, false) => Access::Point,
+            let access = match slot {
+                _ if !reads => Access::AtHand,
+                Some(Slot::Value(at)) if sought.is_fetched => {
+                    fetched.shown(Location(at)).map_or(Access::Fetched, Access::Read)
+                }
+                _ => Access::Point,
             };
             let view = match &slot {
                 Some(slot) => self.store.view_slot(key.as_ref(), slot, access, &mut buffer, &guard),

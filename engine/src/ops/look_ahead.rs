@@ -8,23 +8,28 @@
 //! and about [`MOST_BYTES`] are asked for ahead, and hardly any beyond the part that is being delivered; a
 //! damaged value is an error as if it had not been asked for.
 
+use crate::api::ScanOptions;
 use crate::core::Core;
 use crate::index::Slot;
 use crate::ops::scan::{Manner, Visited, Walk};
 use crate::stats::Counters;
 use crate::types::KeyRange;
-use crate::value_log::{Location, WINDOW_RECORD_BYTES};
+use crate::value_log::{Fetch, Fetched, Location, ScanReader, is_large};
 
 /// Entries that a scan looks ahead: a drive of a server answers so many reads at once, and more.
 const MOST_ENTRIES: usize = 128;
 /// Bytes of the values that are asked for at once.
 const MOST_BYTES: u64 = 1 << 20;
+/// One value that packs better says little of the next ones.
+const LEAST_PACKING: f64 = 0.125;
 
 /// What is still to be delivered, at most.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Left {
     pub(super) entries: usize,
     pub(super) bytes: usize,
+    /// The length of the value that was delivered last.
+    pub(super) last_bytes: usize,
 }
 
 /// How far a scan has looked ahead.
@@ -35,10 +40,12 @@ pub(super) struct LookAhead {
     rest: Option<KeyRange>,
     /// Entries looked at that the scan has not come to.
     ahead: usize,
-    /// How many they were when it looked last.
+    /// It looks again when half as many are left.
     most: usize,
     /// The value that was looked at last.
     last: Option<Location>,
+    /// Stored bytes for each that is delivered, as in the value that was waited for: less than 1 if it was packed.
+    packing: f64,
     /// The end of the scan was seen.
     is_over: bool,
 }
@@ -50,55 +57,73 @@ impl LookAhead {
         self.ahead == 0 && self.rest.is_none()
     }
 
-    /// The scan of `range` goes on behind `key`. `waited_at`: where its value is, if it had to wait for it.
+    /// The scan goes on behind `key`. `waited_at`: where its value is, if it had to wait for it.
     #[inline]
     pub(super) fn passed(
         &mut self,
         core: &Core,
+        reader: &mut ScanReader,
         key: &[u8],
         waited_at: Option<Location>,
         left: Left,
-        (range, reverse): (&KeyRange, bool),
+        options: &ScanOptions,
     ) {
         self.ahead = self.ahead.saturating_sub(1);
         // One that was asked for may still be on its way.
-        if waited_at.is_some() && self.ahead == 0 && self.rest.is_none() {
-            self.rest = Some(behind(key, range, reverse));
+        if let Some(at) = waited_at
+            && self.ahead == 0
+            && self.rest.is_none()
+        {
+            self.rest = Some(behind(key, &options.range, options.reverse));
             self.last = waited_at;
+            self.packing =
+                (at.allocated() as f64 / left.last_bytes as f64).clamp(LEAST_PACKING, 1.0);
         }
         if self.rest.is_some() && !self.is_over && 2 * self.ahead <= self.most {
-            self.look(core, left, reverse);
+            self.look(core, reader, left, options);
         }
     }
 
     #[cold]
-    fn look(&mut self, core: &Core, left: Left, reverse: bool) {
-        let most_bytes = MOST_BYTES.min(left.bytes as u64);
+    fn look(&mut self, core: &Core, reader: &mut ScanReader, left: Left, options: &ScanOptions) {
+        let ScanOptions { reverse, keys_only, .. } = *options;
         let most = left.entries.min(MOST_ENTRIES).saturating_sub(self.ahead);
         let Some(rest) = self.rest.as_mut().filter(|_| most > 0) else { return };
-        let (mut entries, mut fetched, mut bytes) = (0, 0, 0);
-        let last = &mut self.last;
+        let (mut entries, mut fetched, mut bytes, mut run_bytes) = (0, 0, 0, 0);
+        let wanted_bytes = (left.bytes as f64 * self.packing) as u64;
+        let (last, mut fetch) = (&mut self.last, Fetch::default());
         let manner = Manner { reverse, settles: false, ..Manner::SERVED };
         let walked = core.walk_over(rest, manner, |&Visited { shard, entry, .. }| {
             entries += 1;
-            if let Slot::Value(at) = entry.decode() {
+            if let Slot::Value(at) = entry.decode()
+                && (!keys_only || entry.may_expire())
+            {
                 let at = Location(at);
-                // What lies together is read together, with the first of it. Of large values the system does
-                // that, and forwards only.
-                let is_jump = last.replace(at).is_none_or(|last| {
-                    let reads_on = at.allocated() > WINDOW_RECORD_BYTES;
-                    !at.is_close_behind(last) && (reads_on || !last.is_close_behind(at))
-                });
-                if is_jump && core.store.value_log.fetch(at) {
+                // What lies together is read together, with the first of it; large values forwards only.
+                let before = last.replace(at);
+                let is_forward = before.is_some_and(|before| at.is_close_behind(before));
+                let is_backward = before.is_some_and(|before| before.is_close_behind(at));
+                let is_in_run = is_forward && core.store.value_log.fits_a_run(at);
+                if is_in_run {
+                    reader.expect_in_run(at);
+                    run_bytes += at.allocated();
+                }
+                let is_jump = if is_large(at) { !is_in_run } else { !is_forward && !is_backward };
+                if is_jump && core.store.value_log.expect_in_scan(at, &mut fetch) {
                     fetched += 1;
                     bytes += at.allocated();
                     core.count_cold_jump(shard, at);
                 }
             }
-            Ok(if entries == most || bytes >= most_bytes { Walk::Stop } else { Walk::On })
+            let is_enough = bytes >= MOST_BYTES || bytes + run_bytes >= wanted_bytes;
+            Ok(if entries == most || is_enough { Walk::Stop } else { Walk::On })
         });
         self.ahead += entries;
-        self.most = self.ahead;
+        // Before the next is taken, so that a scan holds one buffer for them.
+        reader.fetched = Fetched::default();
+        reader.fetched = fetch.finish();
+        // The next look would put others in their place.
+        self.most = if reader.fetched.is_empty() { self.ahead } else { 0 };
         Counters::add(&core.store.counters.scan_fetched, fetched);
         match walked {
             Ok(walked) if !walked.done && fetched > 0 => {
@@ -133,7 +158,7 @@ fn behind(key: &[u8], range: &KeyRange, reverse: bool) -> KeyRange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{Condition, ScanOptions};
+    use crate::api::Condition;
     use crate::io::OsDisk;
     use crate::options::Options;
     use crate::recovery;
@@ -211,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn large_values_in_order_are_left_to_the_system_but_not_in_reverse() {
+    fn large_values_in_order_are_not_asked_for_one_by_one_but_in_reverse() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Arc::new(OsDisk::new(dir.path()));
         let core = recovery::open(disk, Options::for_tests()).unwrap();

@@ -39,3 +39,7 @@ mod straggler_test;
 mod waiting_test;
 
 pub(crate) use scan::Walk;
+
+#[cfg(test)]
+#[cfg(not(shuttle))]
+mod cold_test;

@@ -147,7 +147,6 @@ impl Core {
         let mut unreadable: Option<Vec<u8>> = None;
         let mut path = ScanPath::default();
         path.reader.checksums = checksums;
-        let way = (&options.range, options.reverse);
         let mut walked = self.walk(&options.range, options.reverse, |visited| {
             let Visited { shard, key, entry, guard, .. } = *visited;
             let slot = entry.decode();
@@ -189,8 +188,13 @@ impl Core {
                 return Ok(Walk::Stop);
             }
             if !path.is_quiet() {
-                let left = Left { entries: options.left(entries.len()), bytes: max_bytes - bytes };
-                self.note_scan_passed(&mut path, key, left, way);
+                let last_bytes = entries.last().map_or(0, |(_, value)| value.len());
+                let left = Left {
+                    entries: options.left(entries.len()),
+                    bytes: max_bytes - bytes,
+                    last_bytes,
+                };
+                self.note_scan_passed(&mut path, key, left, options);
             }
             Ok(Walk::On)
         })?;

@@ -4,11 +4,11 @@
 //! jumps a few are looked at and stand for the others, so a scan of records in memory pays little
 //! for it and touches nothing shared. Who looks changes nothing.
 
+use crate::api::ScanOptions;
 use crate::core::Core;
 use crate::index::Shard;
 use crate::ops::look_ahead::{Left, LookAhead};
 use crate::stats::Counters;
-use crate::types::KeyRange;
 use crate::value_log::{Location, ScanReader};
 
 /// One jump in so many is looked at: to ask the kernel takes about as long as a record in memory.
@@ -47,6 +47,7 @@ fn is_chosen(location: Location) -> bool {
 
 impl Core {
     /// A scan of `shard` is about to read the record at `next`: counts what it pays for the place of it.
+    #[inline]
     pub(super) fn note_scan_read(&self, path: &mut ScanPath, shard: &Shard, next: Location) {
         let is_fetched = path.ahead.has_seen_next();
         path.reader.expect_fetched(is_fetched);
@@ -64,10 +65,10 @@ impl Core {
         path: &mut ScanPath,
         key: &[u8],
         left: Left,
-        way: (&KeyRange, bool),
+        options: &ScanOptions,
     ) {
         let waited_at = path.last.filter(|_| path.reader.take_waited());
-        path.ahead.passed(self, key, waited_at, left, way);
+        path.ahead.passed(self, &mut path.reader, key, waited_at, left, options);
     }
 
     /// Counts a jump of a scan of `shard` to a record that is not in memory.

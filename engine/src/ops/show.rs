@@ -81,6 +81,7 @@ impl Visitor for Shower<'_> {
             self.end = End::Undurable(key.to_vec());
             return Ok(Walk::Stop);
         }
+        let last_bytes = value.map_or(0, <[u8]>::len);
         if let Some(value) = value {
             (self.show)(key, value);
             self.entries += 1;
@@ -91,12 +92,12 @@ impl Visitor for Shower<'_> {
             return Ok(Walk::Stop);
         }
         if !self.path.is_quiet() {
-            let way = (&self.options.range, self.options.reverse);
             let left = Left {
                 entries: self.options.left(self.entries),
                 bytes: self.max_bytes - self.bytes,
+                last_bytes,
             };
-            core.note_scan_passed(&mut self.path, key, left, way);
+            core.note_scan_passed(&mut self.path, key, left, self.options);
         }
         Ok(Walk::On)
     }
@@ -183,6 +184,9 @@ impl Core {
             self.store.value_log.prefetch(Location(ahead));
         }
         self.note_scan_read(path, shard, at);
+        if let Some(found) = self.store.value_log.view_at_once(at, key, &mut path.reader, guard) {
+            return Ok(found);
+        }
         self.store.view_value(key, at, Access::Scan(&mut path.reader), buffer, guard)
     }
 }

@@ -1,4 +1,4 @@
-//! [`Admission`]: which cold records of single keys are read into the page cache, and which past it.
+//! [`Admission`]: which cold records are read into the page cache, and which past it.
 //!
 //! Where memory is short, a record that comes in pushes another out, which costs the kernel more than the read, and
 //! most cold records are not asked for again in time. So only one read in several is admitted then: what is asked for
@@ -7,7 +7,10 @@
 //!
 //! Invariants: while nothing is evicted every read is admitted, and so again [`SELECTIVE_READS`] after the last sign of it.
 
+use super::ValueLog;
+use super::location::Location;
 use super::placement::PAGE;
+use super::segment::Segment;
 use crate::sync::primitives::atomic::{AtomicU64, Ordering};
 
 /// While memory is short one read is admitted of as many as the record has pages, within these bounds.
@@ -18,13 +21,16 @@ const SELECTIVE_READS: u64 = 4096;
 /// What is known of evictions. Relaxed: a hint.
 #[derive(Default)]
 pub(super) struct Admission {
+    /// Cold reads so far.
+    reads: AtomicU64,
     /// The number of the first cold read for which memory does not count as short.
     selective_until: AtomicU64,
 }
 
 impl Admission {
-    /// Whether the cold read of this number goes into the page cache. `was_evicted`: its record has been there.
-    pub(super) fn admits(&self, read: u64, bytes: u64, was_evicted: bool) -> bool {
+    /// Counts a cold read; whether it goes into the page cache. `was_evicted`: its record has been there.
+    pub(super) fn admits(&self, bytes: u64, was_evicted: bool) -> bool {
+        let read = self.reads.fetch_add(1, Ordering::Relaxed);
         if was_evicted {
             self.selective_until.store(read + SELECTIVE_READS, Ordering::Relaxed);
         }
@@ -32,6 +38,32 @@ impl Admission {
         // Not at even distances: a key that is read so might never have its turn.
         let draw = read.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         read >= self.selective_until.load(Ordering::Relaxed) || draw < u64::MAX / one_in
+    }
+
+    /// How many were counted.
+    pub(super) fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
+    }
+}
+
+impl ValueLog {
+    /// Whether a cold read of `bytes` that begins with this record goes into the page cache.
+    pub(super) fn admits(
+        &self,
+        admission: &Admission,
+        segment: &Segment,
+        at: Location,
+        bytes: u64,
+    ) -> bool {
+        let within = u64::from(segment.within(at));
+        // The page may have been admitted for a neighbour, and only the rest of this record be missing.
+        let was_evicted = segment.residency.swap_admitted(within, false)
+            && !self.mapping.is_resident(at.offset(), 1);
+        let is_admitted = admission.admits(bytes, was_evicted);
+        if is_admitted {
+            segment.residency.swap_admitted(within, true);
+        }
+        is_admitted
     }
 }
 
@@ -42,15 +74,20 @@ mod tests {
     #[test]
     fn few_are_admitted_for_a_while_after_an_eviction() {
         let admission = Admission::default();
-        let admits = |read: &u64| admission.admits(*read, 16 * PAGE, false);
-        assert_eq!((0..100).filter(admits).count(), 100);
-        admission.admits(100, PAGE, true);
-        let end = 100 + SELECTIVE_READS;
-        let admitted = (100..end).filter(admits).count() as u64;
-        assert!(admitted.abs_diff(SELECTIVE_READS / 16) <= 4, "{admitted}");
-        for first in 100..116 {
-            assert!((first..end).step_by(16).any(|read| admits(&read)), "{first}");
+        let admitted = |reads| -> Vec<bool> {
+            (0..reads).map(|_| admission.admits(16 * PAGE, false)).collect()
+        };
+        assert_eq!(admitted(100), [true; 100]);
+        admission.admits(PAGE, true);
+        let selected = admitted(SELECTIVE_READS - 1);
+        let count = selected.iter().filter(|is_admitted| **is_admitted).count() as u64;
+        assert!(count.abs_diff(SELECTIVE_READS / 16) <= 4, "{count}");
+        for first in 0..16 {
+            assert!(
+                selected[first..].iter().step_by(16).any(|is_admitted| *is_admitted),
+                "{first}"
+            );
         }
-        assert_eq!((end..end + 100).filter(admits).count(), 100);
+        assert_eq!(admitted(100), [true; 100]);
     }
 }

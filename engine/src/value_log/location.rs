@@ -37,10 +37,14 @@ impl Location {
         (self.0 & ((1 << LEN_BITS) - 1)) * RECORD_ALIGN
     }
 
+    /// Where those bytes end.
+    pub(crate) fn end(self) -> u64 {
+        self.offset() + self.allocated()
+    }
+
     /// Whether it lies so close behind `previous` that one read of the device gets both.
     pub(crate) fn is_close_behind(self, previous: Self) -> bool {
-        let end = previous.offset() + previous.allocated();
-        (end..=end + NEAR_BYTES).contains(&self.offset())
+        (previous.end()..=previous.end() + NEAR_BYTES).contains(&self.offset())
     }
 
     /// The same, whichever comes first.

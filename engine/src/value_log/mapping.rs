@@ -165,11 +165,25 @@ impl Mapping {
         unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len()) };
     }
 
+    /// Takes pages out of this process's page tables, so that the page cache can drop them.
+    #[cfg(all(test, not(shuttle)))]
+    pub(super) fn unmap_pages(&self, offset: u64, len: u64) {
+        let start = self.random.address(offset, len);
+        // SAFETY: in a shared mapping of a file this changes no byte.
+        unsafe { libc::madvise(start.cast(), len as usize, libc::MADV_DONTNEED) };
+    }
+
     /// Whether every page of `[offset, offset + len)` is in the page cache. `false` when the
     /// kernel does not say.
     pub(super) fn is_resident(&self, offset: u64, len: u64) -> bool {
-        const PAGES_AT_ONCE: u64 = 256;
-        let end = offset + len;
+        self.resident_end(offset..offset + len) == offset + len
+    }
+
+    /// How far `bytes` are in the page cache, from their start on.
+    pub(super) fn resident_end(&self, bytes: std::ops::Range<u64>) -> u64 {
+        // A MiB that begins within a page, too.
+        const PAGES_AT_ONCE: u64 = 257;
+        let (offset, end) = (bytes.start, bytes.end);
         let mut at = offset / PAGE * PAGE;
         let mut pages = [0u8; PAGES_AT_ONCE as usize];
         while at < end {
@@ -180,11 +194,12 @@ impl Mapping {
             let failed = unsafe {
                 libc::mincore(start.cast(), (count * PAGE) as usize, pages.as_mut_ptr()) != 0
             };
-            if failed || pages[..count as usize].iter().any(|page| page & 1 == 0) {
-                return false;
+            let missing = pages[..count as usize].iter().position(|page| failed || page & 1 == 0);
+            if let Some(page) = missing {
+                return (at + page as u64 * PAGE).max(offset);
             }
             at += count * PAGE;
         }
-        true
+        end
     }
 }

@@ -34,12 +34,14 @@ mod expiries;
 mod explore_test;
 #[cfg(test)]
 mod fault_test;
-mod lately;
+mod fetch;
 mod location;
 mod mapping;
 mod once;
 mod open;
 mod placement;
+#[cfg(all(test, not(shuttle)))]
+mod pressure;
 mod read;
 mod read_policy;
 mod reclaim;
@@ -47,6 +49,7 @@ mod record;
 #[cfg(test)]
 mod record_test;
 mod residency;
+mod run;
 mod scan_reader;
 mod segment;
 mod seqlock;
@@ -69,7 +72,7 @@ pub(crate) use self::location::{Location, RECORD_ALIGN};
 pub(crate) use self::once::{Adopted, Stored, Unsynced};
 pub(crate) use self::open::check_files;
 pub(crate) use self::read::View;
-pub(crate) use self::read_policy::{Access, WINDOW_RECORD_BYTES};
+pub(crate) use self::read_policy::{Access, is_large};
 pub(crate) use self::reclaim::SegmentUse;
 pub(crate) use self::record::{
     check_record, expiry_of_record, key_of_record, record_len, renew_record,
@@ -80,7 +83,7 @@ pub(crate) use self::tail::Allocation;
 pub(crate) use self::tail_writer::TailWriter;
 
 use self::admission::Admission;
-use self::lately::Lately;
+pub(crate) use self::fetch::{Fetch, Fetched};
 use self::mapping::Mapping;
 use self::segment::Segment;
 use self::tail::Tail;
@@ -117,12 +120,10 @@ pub(crate) struct ValueLog {
     allocated: AtomicU64,
     /// What of it was in the last base that was synced.
     settled: AtomicU64,
-    /// Reads of a single key that went to the disk. Relaxed: it orders nothing.
-    cold_reads: AtomicU64,
-    /// Which of them stay in memory.
-    admission: Admission,
-    /// Large records that need no look at their checksum.
-    lately: Lately,
+    /// Reads of keys that went to the disk, and which of them stay in memory.
+    get_admission: Admission,
+    /// The same of scans.
+    scan_admission: Admission,
     /// What has expired counts as dead.
     clock: Clock,
     /// All of it is taken for cold: more than fits memory is too much for a test.
@@ -143,6 +144,7 @@ impl ValueLog {
         false
     }
 
+    #[inline]
     fn segment(&self, number: u32) -> Option<&Segment> {
         self.segments.get(number as usize)?.get().map(|segment| &**segment)
     }
@@ -221,7 +223,7 @@ impl ValueLog {
 
     /// Sizes at this moment.
     pub(crate) fn stats(&self) -> ValueLogStats {
-        let cold_reads = self.cold_reads.load(Ordering::Relaxed);
+        let cold_reads = self.get_admission.reads();
         let mut stats = ValueLogStats { cold_reads, ..ValueLogStats::default() };
         let now_ms = self.clock.now_ms();
         let tail = self.tail.lock();

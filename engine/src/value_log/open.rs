@@ -13,7 +13,6 @@ use crate::sync::primitives::Mutex;
 use super::ValueLog;
 use super::admission::Admission;
 use super::base::SegmentBase;
-use super::lately::Lately;
 use super::location::{MAX_ALLOCATED, MAX_OFFSET};
 use super::mapping::Mapping;
 use super::once::Unsynced;
@@ -96,9 +95,8 @@ impl ValueLog {
             reserve_bytes: 0.into(),
             allocated: 0.into(),
             settled: 0.into(),
-            cold_reads: 0.into(),
-            admission: Admission::default(),
-            lately: Lately::new(),
+            get_admission: Admission::default(),
+            scan_admission: Admission::default(),
             clock: options.clock.clone(),
             #[cfg(test)]
             all_cold: false.into(),

@@ -4,8 +4,7 @@
 //! not reused meanwhile; a value that may change is handed out only after it was copied and found to be
 //! one whole version of the right key's record; a record that its reader has brought from the disk has its
 //! checksum verified, and so has every record of a segment where one was found damaged, so that an error stays
-//! one when the damage is in memory, or where the system was let to read in advance, but for large ones that were found
-//! whole [a moment ago](Lately); a reader gets the value itself, however it is stored.
+//! one when the damage is in memory; a reader gets the value itself, however it is stored.
 
 use std::ops::Range;
 
@@ -15,13 +14,15 @@ use crossbeam_epoch::Guard;
 
 use super::ValueLog;
 use super::location::Location;
-use super::read_policy::{Access, ReadPath, WINDOW_RECORD_BYTES, decide};
+use super::read_policy::{Access, ReadPath, decide, is_large};
 use super::record::{FORM_WORD, HEADER, Record, plain_len};
+use super::scan_reader::{ScanReader, Way};
 use super::segment::{Segment, path_of};
 use super::seqlock;
 use crate::compression::{Packed, plain};
 use crate::error::{Error, Result};
 use crate::io::File;
+use crate::options::ReadPolicy;
 use crate::types::Value;
 
 /// So much of a record is fetched before it is read: the processor sees by itself that the rest follows.
@@ -93,10 +94,11 @@ impl ValueLog {
             // It comes from the disk, though it may be there by now.
             Access::Fetched => Some(false),
             Access::AtHand => Some(true),
+            Access::Read(bytes) => return still(bytes, key, true, out).map_err(wrong),
             Access::Point | Access::Scan(_) => None,
         };
-        let scan = match access {
-            Access::Point | Access::AtHand | Access::Fetched => None,
+        let mut scan = match access {
+            Access::Point | Access::AtHand | Access::Fetched | Access::Read(_) => None,
             Access::Scan(reader) => {
                 let way = reader.arrive(location);
                 if reader.shown(location).is_some() {
@@ -107,70 +109,87 @@ impl ValueLog {
             }
         };
         let way = scan.as_ref().map(|(way, _)| *way);
-        let is_resident =
-            || known_resident.unwrap_or_else(|| self.base_is_resident(segment, within, location));
+        let is_resident = || match &mut scan {
+            Some((Way::Forward, reader)) if is_large(location) && !self.is_all_cold() => {
+                self.run_is_resident(&mut reader.run, segment, location)
+            }
+            _ => known_resident.unwrap_or_else(|| self.base_is_resident(segment, within, location)),
+        };
+        let path = decide(self.read_policy, way, location.allocated(), is_resident);
         // Acquire: with the Release of who raises it; what lies below does not change any more.
         let base = u64::from(segment.base.load(Ordering::Acquire));
-        // Relaxed: whoever lets the system read in advance says so before.
-        let is_doubtful = segment.is_doubtful.load(Ordering::Relaxed)
-            && !(is_large(location) && self.lately.has(location, self.clock.now_ms()));
-        let path = decide(self.read_policy, way, location.allocated(), is_doubtful, is_resident);
-        let found = match (path, scan) {
-            // In a segment where nothing is changed in place there are records above the base, and
-            // beside them what may still be written.
-            (ReadPath::Window, Some((way, reader))) if within + location.allocated() <= base => {
+        // In a segment where nothing is changed in place there are records above the base, and beside them what may
+        // still be written.
+        let is_among_base = within + location.allocated() <= base;
+        match (path, scan) {
+            (ReadPath::Window, Some((way, reader))) if is_among_base => {
                 let bytes = self.read_window(reader, way, segment, location, base)?;
                 still(bytes, key, true, out).map_err(wrong)
             }
-            (ReadPath::Onward, Some((_, reader))) => {
-                segment.is_doubtful.store(true, Ordering::Relaxed);
-                copy(reader.onward(segment), within, location, out)?;
-                of_record(out, key).map_err(wrong)
-            }
             (ReadPath::Pread, None) if is_point => {
                 self.copy_cold(segment, location, out)?;
-                // Not noted as verified: what comes to memory may be another read of it.
-                return of_record(out, key).map_err(wrong);
+                of_record(out, key).map_err(wrong)
             }
-            (ReadPath::Pread | ReadPath::Window | ReadPath::Onward, scan) => {
-                match scan {
-                    // Scans have a measure of their own: their jumps.
-                    Some((_, reader)) => reader.has_waited = true,
-                    None => {
-                        self.cold_reads.fetch_add(1, Ordering::Relaxed);
+            (ReadPath::Pread | ReadPath::Window | ReadPath::Run, scan) => {
+                if let Some((way, reader)) = scan {
+                    reader.has_waited = true;
+                    if path == ReadPath::Run
+                        && !reader.is_on_its_way(way)
+                        && let Some(bytes) = self.read_run(&mut reader.run, segment, location)
+                    {
+                        return still(bytes, key, true, out).map_err(wrong);
                     }
                 }
                 copy(&*segment.file, within, location, out)?;
                 of_record(out, key).map_err(wrong)
             }
             (ReadPath::RandomMapping | ReadPath::SequentialMapping, scan) => {
-                let sequential = path == ReadPath::SequentialMapping;
-                let bytes = self.bytes(location, sequential, guard);
-                let verify = is_doubtful || scan.is_some_and(|(_, reader)| reader.verifies());
-                if !verify {
-                    return still(bytes, key, false, out).map_err(wrong);
-                }
-                still(bytes, key, true, out).map_err(wrong)
+                let bytes = self.bytes(location, path == ReadPath::SequentialMapping, guard);
+                // Relaxed: see the field.
+                let verify = segment.is_doubtful.load(Ordering::Relaxed)
+                    || scan.is_some_and(|(_, reader)| reader.verifies());
+                still(bytes, key, verify, out).map_err(wrong)
             }
-        }?;
-        // Whoever is here has verified it.
-        if is_large(location) {
-            self.lately.note(location, self.clock.now_ms());
         }
-        Ok(found)
+    }
+
+    /// What [`view`](Self::view) would answer a scan, if that takes no decision: the record is small, plain, right, and
+    /// known to be in memory. For a scan in memory those decisions are a fifth of the time.
+    #[inline]
+    pub(crate) fn view_at_once<'a>(
+        &'a self,
+        location: Location,
+        key: &[u8],
+        reader: &mut ScanReader,
+        guard: &'a Guard,
+    ) -> Option<(&'a [u8], u64)> {
+        let segment = self.segment(self.segment_of(location))?;
+        let (within, len) = (u64::from(segment.within(location)), location.allocated());
+        // Acquire and Relaxed: as in `view`.
+        let is_trusted = within + len <= u64::from(segment.base.load(Ordering::Acquire))
+            && !is_large(location)
+            && segment.residency.has_seen(within, len)
+            && !segment.is_doubtful.load(Ordering::Relaxed)
+            && self.read_policy == ReadPolicy::Adaptive
+            && !self.is_all_cold()
+            && !reader.verifies()
+            && reader.shown(location).is_none();
+        if !is_trusted {
+            return None;
+        }
+        let record = Record::decode(self.bytes(location, false, guard)).ok()?;
+        if record.key != key || record.value.packed.is_some() {
+            return None;
+        }
+        reader.arrive(location);
+        Some((record.value.bytes, record.value.expiry_ms))
     }
 
     /// Reads the record of a single key from the disk: into the page cache if it is [admitted](super::admission).
     fn copy_cold(&self, segment: &Segment, location: Location, out: &mut Vec<u8>) -> Result<()> {
         let (file, within) = (&*segment.file, u64::from(segment.within(location)));
-        let read = self.cold_reads.fetch_add(1, Ordering::Relaxed);
-        // The page may have been admitted for a neighbour, and only the rest of this record be missing.
-        let was_evicted = segment.residency.swap_admitted(within, false)
-            && !self.mapping.is_resident(location.offset(), 1);
-        if self.admission.admits(read, location.allocated(), was_evicted) {
-            copy(file, within, location, out)?;
-            segment.residency.swap_admitted(within, true);
-            return Ok(());
+        if self.admits(&self.get_admission, segment, location, location.allocated()) {
+            return copy(file, within, location, out);
         }
         out.resize(location.allocated() as usize, 0);
         file.read_direct(within, out).map_err(|error| Error::io("read", file.path(), &error))
@@ -190,21 +209,6 @@ impl ValueLog {
         let bytes = (location.allocated() + location.offset() % 64) as usize;
         let rest = bytes.saturating_sub(PREFETCHED).min(PREFETCHED_LATER);
         self.mapping.prefetch(location.offset() + PREFETCHED as u64, rest);
-    }
-
-    /// A record is read soon. Has the processor fetch its beginning, or the disk all of it, and waits for neither;
-    /// whether it was the disk: then read it with [`Access::Fetched`].
-    #[inline]
-    pub(crate) fn expect(&self, location: Location) -> bool {
-        let Ok((segment, within)) = self.locate(location) else { return false };
-        let is_cold =
-            is_base(segment, within, location) && !self.base_is_resident(segment, within, location);
-        if is_cold {
-            segment.file.fetch(within, location.allocated());
-        } else {
-            self.prefetch(location);
-        }
-        is_cold
     }
 
     /// Whether a read would be quick: it waits for no disk, as far as can be told, and has not much to unpack.
@@ -232,16 +236,6 @@ impl ValueLog {
         self.is_all_cold() || !self.mapping.is_resident(location.offset(), location.allocated())
     }
 
-    /// Asks the disk for a base record that is not in memory, and waits for nothing; whether it has.
-    pub(crate) fn fetch(&self, location: Location) -> bool {
-        let Ok((segment, within)) = self.locate(location) else { return false };
-        let is_cold = self.is_cold_base(location);
-        if is_cold {
-            segment.file.fetch(within, location.allocated());
-        }
-        is_cold
-    }
-
     /// Verifies a record, from the disk if it is base: its checksum, its key, and that its value can be
     /// unpacked; answers the length of that.
     pub(crate) fn read_full_verify(
@@ -266,18 +260,21 @@ impl ValueLog {
         value_len.map_err(|what| self.bad_record(location, what))
     }
 
-    /// The error for a damaged record. Whoever found it has brought it to memory, so from now on every read of its
-    /// segment is verified.
+    /// The error for a damaged record.
     #[cold]
     pub(crate) fn bad_record(&self, location: Location, what: &str) -> Error {
-        let number = self.segment_of(location);
-        if let Some(segment) = self.segment(number) {
+        self.doubt(location);
+        let path = self.disk.root().join(path_of(self.segment_of(location)));
+        Error::corrupt(&path, self.offset_in_segment(location), what)
+    }
+
+    /// A record is damaged. Whoever found that has brought it to memory, so from now on every read of its segment is
+    /// verified.
+    pub(super) fn doubt(&self, location: Location) {
+        if let Some(segment) = self.segment(self.segment_of(location)) {
             // Relaxed: it orders nothing else; whoever hears of the error reads later.
             segment.is_doubtful.store(true, Ordering::Relaxed);
         }
-        self.lately.forget(location);
-        let path = self.disk.root().join(path_of(number));
-        Error::corrupt(&path, self.offset_in_segment(location), what)
     }
 
     pub(crate) fn is_above_base(&self, location: Location) -> bool {
@@ -285,7 +282,12 @@ impl ValueLog {
         found.is_ok_and(|(segment, within)| !is_base(segment, within, location))
     }
 
-    fn base_is_resident(&self, segment: &Segment, within: u64, location: Location) -> bool {
+    pub(super) fn base_is_resident(
+        &self,
+        segment: &Segment,
+        within: u64,
+        location: Location,
+    ) -> bool {
         let (offset, len) = (location.offset(), location.allocated());
         let kernel = || self.mapping.is_resident(offset, len);
         // To ask takes no time beside that of a large record, but a wrong hint means a fault, and a read of
@@ -311,10 +313,6 @@ impl ValueLog {
         // from being reused.
         unsafe { self.mapping.bytes(location.offset(), location.allocated(), sequential) }
     }
-}
-
-fn is_large(location: Location) -> bool {
-    location.allocated() > WINDOW_RECORD_BYTES
 }
 
 /// One read of exactly the record's bytes.
@@ -377,7 +375,7 @@ fn copied<'a>(
 
 /// Whether the record is one that readers take for immutable: below the base, or in a segment where
 /// nothing is changed in place.
-fn is_base(segment: &Segment, within: u64, location: Location) -> bool {
+pub(super) fn is_base(segment: &Segment, within: u64, location: Location) -> bool {
     // Relaxed: set before any record there was published.
     if segment.once.load(Ordering::Relaxed) {
         return true;

@@ -4,16 +4,21 @@
 //! just its bytes: an I/O error is then an error and not a signal, its checksum can be verified, and
 //! a record of several pages costs one read; where memory is short it may go [past the page cache](super::admission).
 //! A scan of small records reads a window, see
-//! [`ScanReader`]. Large ones that follow each other are read in advance by the system, which goes on while it sees
-//! how far the scan is: so each of them is a read, in memory or not, unless it was read a moment ago. Pages that are read
-//! so are also cheaper to replace than mapped ones.
+//! [`ScanReader`]; large ones that follow each other are a [run](super::run).
 
+use super::location::Location;
 use super::placement::PAGE;
 use super::scan_reader::{ScanReader, Way};
 use crate::options::ReadPolicy;
 
 /// A scan reads records up to this size in windows.
-pub(crate) const WINDOW_RECORD_BYTES: u64 = 2 * PAGE;
+const WINDOW_RECORD_BYTES: u64 = 2 * PAGE;
+
+/// Whether it is more than that.
+#[inline]
+pub(crate) fn is_large(location: Location) -> bool {
+    location.allocated() > WINDOW_RECORD_BYTES
+}
 
 /// What a read is for.
 pub(crate) enum Access<'a> {
@@ -23,6 +28,8 @@ pub(crate) enum Access<'a> {
     AtHand,
     /// One key whose record the disk has been [asked for](super::ValueLog::expect).
     Fetched,
+    /// One key whose record has come from there as these bytes.
+    Read(&'a [u8]),
     /// One of many keys in order.
     Scan(&'a mut ScanReader),
 }
@@ -34,17 +41,14 @@ pub(super) enum ReadPath {
     SequentialMapping,
     Pread,
     Window,
-    /// The system may read what comes next, too.
-    Onward,
+    Run,
 }
 
-/// The way to a base record of `allocated` bytes; `scan`: how one came to it. `was_onward`: others have been read so in
-/// its segment, which means that checksums are looked at anyway. `is_resident` may cost a system call.
+/// The way to a base record of `allocated` bytes; `scan`: how one came to it. `is_resident` may cost a system call.
 pub(super) fn decide(
     policy: ReadPolicy,
     scan: Option<Way>,
     allocated: u64,
-    was_onward: bool,
     is_resident: impl FnOnce() -> bool,
 ) -> ReadPath {
     match policy {
@@ -52,15 +56,11 @@ pub(super) fn decide(
         ReadPolicy::Sequential => ReadPath::SequentialMapping,
         ReadPolicy::Adaptive => {
             let is_small = allocated <= WINDOW_RECORD_BYTES;
-            let goes_on = !is_small && scan == Some(Way::Forward);
-            if goes_on && was_onward {
-                return ReadPath::Onward;
-            }
             match (is_resident(), scan) {
                 (true, _) => ReadPath::RandomMapping,
                 (false, Some(_)) if is_small => ReadPath::Window,
-                (false, _) if goes_on => ReadPath::Onward,
-                (false, _) => ReadPath::Pread,
+                (false, Some(_)) => ReadPath::Run,
+                (false, None) => ReadPath::Pread,
             }
         }
     }
@@ -73,21 +73,15 @@ mod tests {
     #[test]
     fn by_size_operation_and_residency() {
         use ReadPolicy::{Adaptive, Random, Sequential};
-        let decide = |policy, scan, len, resident| decide(policy, scan, len, false, || resident);
+        let decide = |policy, scan, len, resident| decide(policy, scan, len, || resident);
         assert_eq!(decide(Adaptive, None, 100, true), ReadPath::RandomMapping);
         assert_eq!(decide(Adaptive, None, 100, false), ReadPath::Pread);
         for way in [Way::Jump, Way::Forward, Way::Backward] {
             assert_eq!(decide(Adaptive, Some(way), 1072, false), ReadPath::Window);
             assert_eq!(decide(Adaptive, Some(way), 1072, true), ReadPath::RandomMapping);
             assert_eq!(decide(Adaptive, Some(way), 65_600, true), ReadPath::RandomMapping);
+            assert_eq!(decide(Adaptive, Some(way), 65_600, false), ReadPath::Run);
         }
-        assert_eq!(decide(Adaptive, Some(Way::Jump), 65_600, false), ReadPath::Pread);
-        assert_eq!(decide(Adaptive, Some(Way::Backward), 65_600, false), ReadPath::Pread);
-        assert_eq!(decide(Adaptive, Some(Way::Forward), 65_600, false), ReadPath::Onward);
-        let again = |way, len| super::decide(Adaptive, Some(way), len, true, || true);
-        assert_eq!(again(Way::Forward, 65_600), ReadPath::Onward);
-        assert_eq!(again(Way::Jump, 65_600), ReadPath::RandomMapping);
-        assert_eq!(again(Way::Forward, 1072), ReadPath::RandomMapping);
         assert_eq!(decide(Random, Some(Way::Forward), 100, false), ReadPath::RandomMapping);
         assert_eq!(decide(Sequential, None, 100, false), ReadPath::SequentialMapping);
     }

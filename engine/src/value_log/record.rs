@@ -126,6 +126,7 @@ pub(super) struct Record<'a> {
 
 impl<'a> Record<'a> {
     /// Decodes a record from exactly its allocated bytes, without its checksum.
+    #[inline]
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, &'static str> {
         let (header, rest) = bytes.split_at_checked(HEADER).ok_or("shorter than a header")?;
         let word = |i: usize| -> u64 {

@@ -23,21 +23,29 @@ impl Residency {
         Self { bits: none(), admitted: none() }
     }
 
-    /// Whether `[start, start + len)` of the segment is in memory; asks `kernel` when in doubt.
-    pub(super) fn check(&self, start: u64, len: u64, kernel: impl FnOnce() -> bool) -> bool {
-        let pages = start / PAGE..(start + len).div_ceil(PAGE);
-        let bit = |page: u64| (&self.bits[(page / 64) as usize], 1 << (page % 64));
-        let seen = pages.clone().all(|page| {
-            let (word, bit) = bit(page);
+    /// Whether all of `[start, start + len)` of the segment was seen in memory.
+    #[inline]
+    pub(super) fn has_seen(&self, start: u64, len: u64) -> bool {
+        pages(start, len).all(|page| {
+            let (word, bit) = self.bit(page);
             word.load(Ordering::Relaxed) & bit != 0
-        });
-        if seen {
+        })
+    }
+
+    #[inline]
+    fn bit(&self, page: u64) -> (&AtomicU64, u64) {
+        (&self.bits[(page / 64) as usize], 1 << (page % 64))
+    }
+
+    /// Whether it is in memory; asks `kernel` when in doubt.
+    pub(super) fn check(&self, start: u64, len: u64, kernel: impl FnOnce() -> bool) -> bool {
+        if self.has_seen(start, len) {
             return true;
         }
         let resident = kernel();
         if resident {
-            for page in pages {
-                let (word, bit) = bit(page);
+            for page in pages(start, len) {
+                let (word, bit) = self.bit(page);
                 word.fetch_or(bit, Ordering::Relaxed);
             }
         } else {
@@ -71,6 +79,11 @@ impl Residency {
             }
         }
     }
+}
+
+#[inline]
+fn pages(start: u64, len: u64) -> std::ops::Range<u64> {
+    start / PAGE..(start + len).div_ceil(PAGE)
 }
 
 #[cfg(test)]

@@ -2,9 +2,8 @@
 //!
 //! The kernel's read-ahead is a setting of the device, from nothing to many megabytes, and a scan of
 //! records that lie apart would read all of that for each of them. So a scan reads by itself: one
-//! record where it jumps; where the next lies close to the last, a window that doubles. Only large records
-//! that follow each other are left to the kernel, which is good at just that: there its window grows while the
-//! scan goes on, so that what it reads for nothing is less than what was used.
+//! record where it jumps; where the next lies close to the last, a window that doubles. Large records
+//! that follow each other are a [run](super::run).
 //!
 //! Invariants: a window shows immutable bytes only, below the base of one segment as it was when
 //! they were read, and lives no longer than the guard of its scan; a record from it has its checksum
@@ -13,11 +12,12 @@
 use std::ops::Range;
 
 use super::ValueLog;
+use super::fetch::Fetched;
 use super::location::Location;
 use super::placement::PAGE;
+use super::run::Run;
 use super::segment::Segment;
 use crate::error::{Error, Result};
-use crate::io::File;
 
 /// The first window of records that lie together.
 const FIRST_WINDOW: u64 = 16 << 10;
@@ -33,8 +33,10 @@ pub(crate) struct ScanReader {
     /// The last window of records that lie together; 0 after a jump.
     window: u64,
     last: Option<Location>,
-    /// Where it reads large records that follow each other, with the number of their segment.
-    onward: Option<(u32, Box<dyn File>)>,
+    /// Large records that follow each other.
+    pub(super) run: Run,
+    /// Records that lie apart, read ahead.
+    pub(crate) fetched: Fetched,
     /// A record was not in memory since somebody asked.
     pub(super) has_waited: bool,
     /// The next record was asked for ahead: it has its checksum verified wherever it is found.
@@ -66,6 +68,7 @@ pub(super) enum Way {
 
 impl ScanReader {
     /// The scan comes to a record.
+    #[inline]
     pub(super) fn arrive(&mut self, at: Location) -> Way {
         match self.last.replace(at) {
             Some(last) if at.is_close_behind(last) => Way::Forward,
@@ -74,17 +77,19 @@ impl ScanReader {
         }
     }
 
-    /// The file to read large records of a segment from that follow each other: the scan's own, so that the system
-    /// sees how far it is.
-    pub(super) fn onward<'a>(&'a mut self, segment: &'a Segment) -> &'a dyn File {
-        if self.onward.as_ref().is_none_or(|(number, _)| *number != segment.number) {
-            self.onward = segment.file.onward().map(|file| (segment.number, file));
-        }
-        self.onward.as_ref().map_or(&*segment.file, |(_, file)| &**file)
+    /// The scan will come to this large record from one close before it.
+    pub(crate) fn expect_in_run(&mut self, at: Location) {
+        self.run.expect(at);
     }
 
     /// The record's bytes, if they have been read.
+    #[inline]
     pub(super) fn shown(&self, at: Location) -> Option<&[u8]> {
+        self.in_window(at).or_else(|| self.fetched.shown(at)).or_else(|| self.run.shown(at))
+    }
+
+    #[inline]
+    fn in_window(&self, at: Location) -> Option<&[u8]> {
         let from = usize::try_from(at.offset().checked_sub(self.start)?).ok()?;
         self.bytes.get(from..from + at.allocated() as usize)
     }
@@ -107,7 +112,13 @@ impl ScanReader {
         self.is_fetched = is_fetched;
     }
 
+    /// Whether the large record that the scan has come to in this way is being fetched into the page cache.
+    pub(super) fn is_on_its_way(&self, way: Way) -> bool {
+        self.is_fetched && way != Way::Forward
+    }
+
     /// Whether the next record is verified even if it is in memory.
+    #[inline]
     pub(super) fn verifies(&self) -> bool {
         self.is_fetched || self.checksums == Checksums::All
     }
@@ -263,28 +274,6 @@ mod tests {
         };
         read(false).unwrap();
         assert_eq!(read(true).unwrap_err().kind(), crate::error::ErrorKind::Corrupt);
-    }
-
-    #[test]
-    fn what_the_system_may_have_read_in_advance_is_verified_by_everybody() {
-        let bench = Bench::new();
-        let log = open(&bench.disk, &[]);
-        let records = [b"a", b"b", b"c"].map(|key| (put(&log, key, &[7; 50_000]), key.to_vec()));
-        make_base(&log, &[]);
-        let last = &records[2];
-        let mut file = std::fs::read(bench.path(0)).unwrap();
-        file[last.0.offset() as usize + 500] ^= 1;
-        std::fs::write(bench.path(0), file).unwrap();
-        let read_last = |before_are_cold| {
-            log.all_cold.store(before_are_cold, Ordering::Relaxed);
-            scan(&log, records[..2].iter());
-            log.all_cold.store(false, Ordering::Relaxed);
-            let (guard, mut reader) = (crossbeam_epoch::pin(), ScanReader::default());
-            [Access::Point, Access::Scan(&mut reader)]
-                .map(|access| log.read(last.0, &last.1, access, &mut Vec::new(), &guard).is_ok())
-        };
-        assert_eq!(read_last(false), [true; 2], "of what was in memory nobody looks at checksums");
-        assert_eq!(read_last(true), [false; 2]);
     }
 
     #[test]

@@ -122,9 +122,8 @@ pub(super) struct Segment {
     /// Holds records that are written once, since it was last empty. Set under the tail's lock before
     /// any is published, which orders it for whoever has a location in it.
     pub(super) once: AtomicBool,
-    /// Records may be in memory that nobody has verified: a damaged one was read, or the system has read in
-    /// advance. Readers verify all from now on. Relaxed: whoever reads it at the same moment reads it as if
-    /// before.
+    /// A damaged record was read, and may be in memory: readers verify all from now on. Relaxed: whoever reads it at
+    /// the same moment reads it as if before.
     pub(super) is_doubtful: AtomicBool,
     /// In no use. Changed under the tail's lock.
     pub(super) free: AtomicBool,

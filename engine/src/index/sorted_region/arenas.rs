@@ -9,14 +9,15 @@
 //! system is not to make it whole again before all of it is used.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ptr::{NonNull, null_mut};
+use std::ptr::NonNull;
 
-use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
+use rustix::mm::{Advice, madvise};
+
+use crate::io::HugePage;
 
 /// Length of a slab.
 pub(super) const SLAB_BYTES: usize = 256 << 10;
-/// A huge page.
-const ARENA_BYTES: usize = 2 << 20;
+const ARENA_BYTES: usize = HugePage::BYTES;
 
 /// So many slabs are in use for each that is empty and keeps its memory.
 const SPARED: usize = 32;
@@ -46,8 +47,8 @@ impl Arenas {
         let start = match self.roomy.first() {
             Some(start) => *start,
             None => {
-                let arena = Arena::new()?;
-                let start = arena.start.addr().get();
+                let arena = Arena { page: HugePage::new()?, taken: 0, is_thin: false };
+                let start = arena.page.start().addr().get();
                 self.all.insert(start, arena);
                 self.roomy.insert(start);
                 start
@@ -60,11 +61,11 @@ impl Arenas {
         if arena.taken == u8::MAX {
             self.roomy.remove(&start);
             if std::mem::take(&mut arena.is_thin) {
-                arena.advise(Advice::LinuxHugepage);
+                arena.page.keep_whole(true);
             }
         }
         // SAFETY: one of its slabs is free, and this is the first.
-        Some(unsafe { arena.start.add(slab as usize * SLAB_BYTES) })
+        Some(unsafe { arena.page.start().add(slab as usize * SLAB_BYTES) })
     }
 
     /// Takes back a slab.
@@ -87,7 +88,7 @@ impl Arenas {
         if empty + 1 > self.used / SPARED {
             if !std::mem::replace(&mut arena.is_thin, true) {
                 // Or the system fills the gaps, sooner or later.
-                arena.advise(Advice::LinuxNoHugepage);
+                arena.page.keep_whole(false);
             }
             // SAFETY: nobody uses it, and whoever takes it next expects nothing there. It stays mapped.
             let _ = unsafe { madvise(slab.as_ptr().cast(), SLAB_BYTES, Advice::LinuxDontNeed) };
@@ -95,61 +96,13 @@ impl Arenas {
     }
 }
 
-/// A mapping, aligned to its length.
+/// A huge page, and who has its slabs.
 struct Arena {
-    start: NonNull<u8>,
+    page: HugePage,
     /// A bit for each slab that has an owner.
     taken: u8,
     /// Memory of empty slabs has gone back.
     is_thin: bool,
-}
-
-// SAFETY: it owns the memory, which no thread has a claim to.
-unsafe impl Send for Arena {}
-
-impl Arena {
-    fn new() -> Option<Self> {
-        let (access, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE);
-        // SAFETY: a new mapping, wherever the system likes; it touches no other.
-        let mapped = unsafe { mmap_anonymous(null_mut(), 2 * ARENA_BYTES, access, flags) };
-        let mapped = NonNull::new(mapped.ok()?.cast::<u8>())?;
-        // The last one that is aligned: the system puts the next mapping before this one, and keeps one record of
-        // those that touch. Of records a process may have 65,530.
-        let before = match mapped.as_ptr().align_offset(ARENA_BYTES) {
-            0 => ARENA_BYTES,
-            before => before,
-        };
-        let behind = ARENA_BYTES - before;
-        // SAFETY: both ends are ours and unused, what stays is between them. There is one of that length, as the
-        // mapping is twice as long.
-        let start = unsafe {
-            let start = mapped.add(before);
-            for (end, bytes) in [(mapped, before), (start.add(ARENA_BYTES), behind)] {
-                if bytes > 0 {
-                    let unmapped = munmap(end.as_ptr().cast(), bytes);
-                    debug_assert!(unmapped.is_ok(), "{unmapped:?}");
-                }
-            }
-            start
-        };
-        let arena = Self { start, taken: 0, is_thin: false };
-        arena.advise(Advice::LinuxHugepage);
-        Some(arena)
-    }
-
-    /// Says whether huge pages are wanted. Some systems have none.
-    fn advise(&self, advice: Advice) {
-        // SAFETY: the mapping is ours, and this advice changes nothing but the time that it takes to use it.
-        let _ = unsafe { madvise(self.start.as_ptr().cast(), ARENA_BYTES, advice) };
-    }
-}
-
-impl Drop for Arena {
-    fn drop(&mut self) {
-        // SAFETY: the mapping is ours, and no slab of it has an owner.
-        let unmapped = unsafe { munmap(self.start.as_ptr().cast(), ARENA_BYTES) };
-        debug_assert!(unmapped.is_ok(), "{unmapped:?}");
-    }
 }
 
 #[cfg(test)]
