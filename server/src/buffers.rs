@@ -5,11 +5,12 @@
 //! switches", 1998). A call that would take more is shed; it does not wait, for what it would wait for may never be read.
 //!
 //! Invariants: the first [`OWN_BYTES`] of a call, each way, are its own and touch no shared count; all that a call has
-//! held is free once it has ended. All atomics are relaxed: counts that order nothing.
+//! held is free once it has ended; bytes are in the shared counts before they are in the call's, from where another thread may
+//! give them back at once. But for that all atomics are relaxed: counts that order nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use bytes::Bytes;
 use vmemkv_proto::{ApiError, ErrorKind};
@@ -107,7 +108,8 @@ impl Holding {
 
     /// A request of a stream is whole: what has come so far is held by the answer, no longer by the call.
     pub(crate) fn take_request(&self) -> Held {
-        let bytes = shared(self.0.request_bytes.swap(0, Relaxed));
+        // Acquire: with the Release in `hold`.
+        let bytes = shared(self.0.request_bytes.swap(0, Acquire));
         if let more @ 1.. = bytes.saturating_sub(self.0.decoder_bytes.fetch_max(bytes, Relaxed)) {
             self.0.take(more);
         }
@@ -131,36 +133,40 @@ impl Holding {
 
 impl Call {
     fn hold(&self, way: &AtomicU64, bytes: u64) -> Result<(), ApiError> {
-        let before = way.fetch_add(bytes, Relaxed);
-        let more = shared(before + bytes) - shared(before);
-        if more == 0 {
-            return Ok(());
+        loop {
+            let before = way.load(Relaxed);
+            let more = shared(before + bytes) - shared(before);
+            let held = if more == 0 { 0 } else { self.take(more) };
+            if held > 0 && held > self.buffers.of_a_connection() {
+                self.give_back(more);
+                return Err(self.shed(held));
+            }
+            // Release: with the Acquire of who gives these bytes back, so that no count goes below zero.
+            if way.compare_exchange(before, before + bytes, Release, Relaxed).is_ok() {
+                return Ok(());
+            }
+            self.give_back(more);
         }
-        let held = self.take(more);
-        if held <= self.buffers.of_a_connection() {
-            return Ok(());
-        }
-        self.release(way, bytes);
+    }
+
+    fn shed(&self, held: u64) -> ApiError {
         self.buffers.shed.fetch_add(1, Relaxed);
         let message = format!(
             "this connection has {} MiB of requests and unread answers at the server, which is its share of \
              limits.buffer_bytes: read or end open streams, or ask for less at a time",
             held >> 20
         );
-        Err(ApiError::new(ErrorKind::ResourceExhausted, message)
+        ApiError::new(ErrorKind::ResourceExhausted, message)
             .with_not_applied()
-            .with_retry_after_ms(RETRY_AFTER_MS))
+            .with_retry_after_ms(RETRY_AFTER_MS)
     }
 
     /// Messages are a little longer than what was held for them.
     fn sent(&self, bytes: usize) {
-        self.release(&self.answer_bytes, bytes as u64);
-    }
-
-    fn release(&self, way: &AtomicU64, bytes: u64) {
-        let less = |held: u64| held.saturating_sub(bytes);
+        let less = |held: u64| held.saturating_sub(bytes as u64);
+        // Acquire: with the Release in `hold`.
         let (Ok(before) | Err(before)) =
-            way.fetch_update(Relaxed, Relaxed, |held| Some(less(held)));
+            self.answer_bytes.fetch_update(Acquire, Relaxed, |held| Some(less(held)));
         self.give_back(shared(before) - shared(less(before)));
     }
 
@@ -235,6 +241,25 @@ mod tests {
         drop(calls);
         assert_eq!(buffers.held_bytes.load(Relaxed), 0);
         assert!(!same.is_tight());
+    }
+
+    #[test]
+    fn what_is_sent_while_it_is_being_held_never_counts_as_less_than_nothing() {
+        let buffers = small();
+        let call = Holding::new(&buffers, Arc::default());
+        std::thread::scope(|scope| {
+            let holder = scope.spawn(|| {
+                for _ in 0..200_000 {
+                    call.hold_answer(MIB).unwrap();
+                    call.0.sent(MIB);
+                }
+            });
+            while !holder.is_finished() {
+                call.0.sent(2 * MIB);
+                assert!(buffers.held_bytes.load(Relaxed) <= MIB as u64);
+            }
+        });
+        assert_eq!(buffers.held_bytes.load(Relaxed), 0);
     }
 
     #[test]
