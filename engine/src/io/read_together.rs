@@ -32,14 +32,12 @@ struct Contexts {
 impl Contexts {
     fn take(&mut self) -> Option<libc::c_ulong> {
         self.idle.pop().or_else(|| {
-            let left = self.left.checked_sub(1)?;
+            // Refusals count too, or a system that has no such reads would be asked for each.
+            self.left = self.left.checked_sub(1)?;
             let mut context: libc::c_ulong = 0;
             // SAFETY: it writes the context's name, and nothing else of ours.
             let made = unsafe { libc::syscall(libc::SYS_io_setup, MOST_READS, &raw mut context) };
-            (made == 0).then(|| {
-                self.left = left;
-                context
-            })
+            (made == 0).then_some(context)
         })
     }
 }

@@ -11,6 +11,7 @@ use crate::io::OsDisk;
 use crate::options::{Compression, Options};
 use crate::recovery;
 use crate::sync::primitives::atomic::Ordering;
+use crate::types::KeyRange;
 use crate::value_log::{Access, Location, ScanReader};
 
 /// A prime, so that every step comes to each key.
@@ -172,6 +173,46 @@ fn a_damaged_record_fails_alone_whichever_way_it_comes() {
             assert_eq!(cold.failures_of_a_batch(), [40]);
         }
     }
+}
+
+#[test]
+fn a_scan_that_ends_at_damage_gives_its_buffer_back() {
+    let cold = Cold::new(IN_ORDER, 30_000, Compression::None);
+    cold.core.store.value_log.make_memory_short();
+    // In the second window of three.
+    cold.damage(100);
+    // More often than there are buffers.
+    for _ in 0..60 {
+        assert_eq!(cold.scan(&ScanOptions::default()).unwrap(), Vec::from_iter(0..100));
+    }
+    let rest = ScanOptions { range: KeyRange::new(key(101), Vec::new()), ..ScanOptions::default() };
+    // Without buffers all of it would go through the page cache.
+    let kept = cold.kept_by(|| drop(cold.scan(&rest)));
+    assert!(kept < 100, "{kept}");
+}
+
+#[test]
+fn small_records_that_lie_together_come_by_one_read_whatever_is_between_them_in_the_scan() {
+    let cold = Cold::new(IN_ORDER, 3000, Compression::None);
+    for number in (5..KEYS).step_by(10) {
+        cold.core.put(&key(number), &cold.value(number), &Condition::None).unwrap();
+    }
+    cold.core.checkpoint().unwrap();
+    cold.damage(150);
+    let log = &cold.core.store.value_log;
+    log.make_memory_short();
+    for reverse in [false, true] {
+        let before = log.scan_reads();
+        let range = KeyRange::new(key(0), key(100));
+        let mut numbers =
+            cold.scan(&ScanOptions { range, reverse, ..ScanOptions::default() }).unwrap();
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..100));
+        // Those that were written first, and the updates.
+        assert_eq!(log.scan_reads() - before, 2);
+    }
+    let rest = ScanOptions { range: KeyRange::new(key(100), Vec::new()), ..ScanOptions::default() };
+    assert_eq!(cold.scan(&rest).unwrap(), Vec::from_iter(100..150));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! A device answers many reads in the time that one takes, but a scan reads one value after the other. So
 //! a scan that had to wait for a value looks up in the index where the next ones lie, and asks for those that
-//! are not in memory, unless they come with the one before.
+//! are not in memory: by one read for each stretch of small ones.
 //!
 //! Invariants: a scan of values in memory pays a comparison for each entry; no more than [`MOST_ENTRIES`]
 //! and about [`MOST_BYTES`] are asked for ahead, and hardly any beyond the part that is being delivered; a
@@ -14,7 +14,7 @@ use crate::index::Slot;
 use crate::ops::scan::{Manner, Visited, Walk};
 use crate::stats::Counters;
 use crate::types::KeyRange;
-use crate::value_log::{Fetch, Fetched, Location, ScanReader, is_large};
+use crate::value_log::{Fetch, Fetched, Location, ScanReader, ValueLog, is_large};
 
 /// Entries that a scan looks ahead: a drive of a server answers so many reads at once, and more.
 const MOST_ENTRIES: usize = 128;
@@ -80,44 +80,56 @@ impl LookAhead {
                 (at.allocated() as f64 / left.last_bytes as f64).clamp(LEAST_PACKING, 1.0);
         }
         if self.rest.is_some() && !self.is_over && 2 * self.ahead <= self.most {
-            self.look(core, reader, left, options);
+            self.look(core, reader, key, left, options);
         }
     }
 
     #[cold]
-    fn look(&mut self, core: &Core, reader: &mut ScanReader, left: Left, options: &ScanOptions) {
+    fn look(
+        &mut self,
+        core: &Core,
+        reader: &mut ScanReader,
+        key: &[u8],
+        left: Left,
+        options: &ScanOptions,
+    ) {
         let ScanOptions { reverse, keys_only, .. } = *options;
         let most = left.entries.min(MOST_ENTRIES).saturating_sub(self.ahead);
         let Some(rest) = self.rest.as_mut().filter(|_| most > 0) else { return };
         let (mut entries, mut fetched, mut bytes, mut run_bytes) = (0, 0, 0, 0);
         let wanted_bytes = (left.bytes as f64 * self.packing) as u64;
-        let (last, mut fetch) = (&mut self.last, Fetch::default());
+        let (log, last, mut fetch) = (&core.store.value_log, &mut self.last, Fetch::default());
+        let mut small = Small::default();
         let manner = Manner { reverse, settles: false, ..Manner::SERVED };
-        let walked = core.walk_over(rest, manner, |&Visited { shard, entry, .. }| {
+        let walked = core.walk_over(rest, manner, |&Visited { entry, .. }| {
             entries += 1;
             if let Slot::Value(at) = entry.decode()
                 && (!keys_only || entry.may_expire())
             {
                 let at = Location(at);
-                // What lies together is read together, with the first of it; large values forwards only.
                 let before = last.replace(at);
-                let is_forward = before.is_some_and(|before| at.is_close_behind(before));
-                let is_backward = before.is_some_and(|before| before.is_close_behind(at));
-                let is_in_run = is_forward && core.store.value_log.fits_a_run(at);
-                if is_in_run {
+                if !is_large(at) {
+                    small.push(at, before);
+                    bytes += at.allocated();
+                } else if before.is_some_and(|before| at.is_close_behind(before))
+                    && log.fits_a_run(at)
+                {
                     reader.expect_in_run(at);
                     run_bytes += at.allocated();
-                }
-                let is_jump = if is_large(at) { !is_in_run } else { !is_forward && !is_backward };
-                if is_jump && core.store.value_log.expect_in_scan(at, &mut fetch) {
+                } else if !log.expect_in_scan(&[at], &mut fetch).is_empty() {
                     fetched += 1;
                     bytes += at.allocated();
-                    core.count_cold_jump(shard, at);
                 }
             }
             let is_enough = bytes >= MOST_BYTES || bytes + run_bytes >= wanted_bytes;
             Ok(if entries == most || is_enough { Walk::Stop } else { Walk::On })
         });
+        // Windows that grow are better for a long way straight ahead.
+        if !small.jumps.is_empty() || left.entries <= MOST_ENTRIES {
+            let (records, jumps) = small.ask_disk(log, &mut fetch);
+            fetched += records;
+            core.count_cold_jumps(key, jumps);
+        }
         self.ahead += entries;
         // Before the next is taken, so that a scan holds one buffer for them.
         reader.fetched = Fetched::default();
@@ -141,6 +153,38 @@ impl LookAhead {
     #[inline]
     pub(super) fn has_seen_next(&self) -> bool {
         self.ahead > 0
+    }
+}
+
+/// The small records that one look has found.
+#[derive(Default)]
+struct Small {
+    all: Vec<Location>,
+    /// Those that lie apart from the one before them in the scan.
+    jumps: Vec<Location>,
+}
+
+impl Small {
+    fn push(&mut self, at: Location, before: Option<Location>) {
+        self.all.push(at);
+        if before.is_none_or(|before| !at.is_close_to(before)) {
+            self.jumps.push(at);
+        }
+    }
+
+    /// Asks for those that are not in memory; how many they are, and how many of them are jumps.
+    fn ask_disk<'a>(mut self, log: &'a ValueLog, fetch: &mut Fetch<'a>) -> (u64, u64) {
+        self.all.sort_unstable_by_key(|at| at.0);
+        self.jumps.sort_unstable_by_key(|at| at.0);
+        let is_jump =
+            |at: &&Location| self.jumps.binary_search_by_key(&at.0, |jump| jump.0).is_ok();
+        let (mut records, mut jumps) = (0, 0);
+        for stretch in self.all.chunk_by(|one, next| log.is_stretch(*one, *next)) {
+            let cold = log.expect_in_scan(stretch, fetch);
+            records += cold.len() as u64;
+            jumps += cold.iter().filter(is_jump).count() as u64;
+        }
+        (records, jumps)
     }
 }
 

@@ -71,11 +71,11 @@ impl Core {
         path.ahead.passed(self, &mut path.reader, key, waited_at, left, options);
     }
 
-    /// Counts a jump of a scan of `shard` to a record that is not in memory.
-    pub(super) fn count_cold_jump(&self, shard: &Shard, to: Location) {
-        if to.allocated() <= SMALL_BYTES {
-            shard.cold_scans.add(1);
-            Counters::add(&self.store.counters.scan_cold_jumps, 1);
+    /// Counts jumps to small records that are not in memory, of a scan that has come to `key`.
+    pub(super) fn count_cold_jumps(&self, key: &[u8], jumps: u64) {
+        if let Some(shard) = self.store.table.load().find(key).filter(|_| jumps > 0) {
+            shard.cold_scans.add(jumps);
+            Counters::add(&self.store.counters.scan_cold_jumps, jumps);
         }
     }
 }

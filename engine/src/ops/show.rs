@@ -136,7 +136,9 @@ impl Core {
         };
         let manner = Manner { reverse: options.reverse, settles: false, ..Manner::SERVED };
         let walked = self.walk_with(&options.range, manner, &mut shower)?;
-        let Shower { max_bytes, entries, bytes, full, end, .. } = shower;
+        let Shower { max_bytes, entries, bytes, full, end, path, .. } = shower;
+        // Its buffers are not held through a wait for the log.
+        drop(path);
         let counters = &self.store.counters;
         // The rest of a part is counted by `scan`.
         let is_whole = !matches!(end, End::Undurable(_));

@@ -1,10 +1,13 @@
 //! [`Fetch`]: cold records that lie apart and are wanted together, by a batch of keys or by a scan.
 //!
 //! Those that are [admitted](super::admission) are fetched into the page cache; the others are read past it, side by side,
-//! and are then [`Fetched`].
+//! and are then [`Fetched`]. Small records of a scan that lie together are a *stretch* and come by one read, whatever
+//! the scan takes from elsewhere between them.
 //!
 //! Invariants: only records that do not change are read so, and they are used under the guard under which they were looked
-//! up; whatever fails here is read again by itself, where errors are heard of.
+//! up; what lies between them is not shown; whatever fails here is read again by itself, where errors are heard of.
+
+use std::ops::Range;
 
 use super::ValueLog;
 use super::admission::Admission;
@@ -19,8 +22,9 @@ use crate::options::ReadPolicy;
 #[derive(Default)]
 pub(crate) struct Fetch<'a> {
     reads: Reads<'a>,
-    /// For each of them, with its file and its offset there.
-    records: Vec<(Location, &'a dyn File, u64)>,
+    /// For each of them the file, and the bytes of that.
+    parts: Vec<(&'a dyn File, Range<u64>)>,
+    places: Vec<Place>,
     /// The cold record before, whichever way it comes.
     last: Option<Location>,
 }
@@ -29,26 +33,34 @@ pub(crate) struct Fetch<'a> {
 #[derive(Default)]
 pub(crate) struct Fetched {
     read: Option<ReadTogether>,
-    /// The number of each record's read, in the order of the locations.
-    numbers: Vec<(u64, usize)>,
+    /// In the order of the locations.
+    places: Vec<Place>,
+}
+
+/// Where a record is in what is read.
+struct Place {
+    at: Location,
+    /// The number of the read.
+    part: usize,
+    /// Bytes of that before the record.
+    from: usize,
 }
 
 impl Fetch<'_> {
     /// Reads them, and waits for all. Those for which that fails are fetched like the others.
     #[inline]
-    pub(crate) fn finish(self) -> Fetched {
-        if self.records.is_empty() {
+    pub(crate) fn finish(mut self) -> Fetched {
+        if self.parts.is_empty() {
             return Fetched::default();
         }
         let read = self.reads.read();
-        for (number, (at, file, within)) in self.records.iter().enumerate() {
+        for (number, (file, bytes)) in self.parts.iter().enumerate() {
             if read.as_ref().is_none_or(|read| read.part(number).is_none()) {
-                file.fetch(*within, at.allocated());
+                file.fetch(bytes.start, bytes.end - bytes.start);
             }
         }
-        let mut numbers: Vec<_> = self.records.iter().map(|(at, ..)| at.0).zip(0..).collect();
-        numbers.sort_unstable();
-        Fetched { read, numbers }
+        self.places.sort_unstable_by_key(|place| place.at.0);
+        Fetched { read, places: self.places }
     }
 }
 
@@ -62,8 +74,9 @@ impl Fetched {
     #[inline]
     pub(crate) fn shown(&self, at: Location) -> Option<&[u8]> {
         let read = self.read.as_ref()?;
-        let place = self.numbers.binary_search_by_key(&at.0, |(location, _)| *location).ok()?;
-        read.part(self.numbers[place].1)
+        let place = self.places.binary_search_by_key(&at.0, |place| place.at.0).ok()?;
+        let Place { part, from, .. } = self.places[place];
+        read.part(part)?.get(from..from + at.allocated() as usize)
     }
 }
 
@@ -76,43 +89,68 @@ impl ValueLog {
         let Ok((segment, within)) = self.locate(at) else { return false };
         let is_cold = is_base(segment, within, at) && !self.base_is_resident(segment, within, at);
         if is_cold {
-            self.ask_disk(&self.get_admission, segment, at, fetch);
+            self.ask_disk(&self.get_admission, segment, &[at], fetch);
         } else {
             self.prefetch(at);
         }
         is_cold
     }
 
-    /// The same for a scan, which goes by what the kernel says and leaves the processor alone.
-    pub(crate) fn expect_in_scan<'a>(&'a self, at: Location, fetch: &mut Fetch<'a>) -> bool {
-        let Ok((segment, _)) = self.locate(at) else { return false };
-        let is_cold = self.is_cold_base(at);
-        if is_cold {
-            self.ask_disk(&self.scan_admission, segment, at, fetch);
-        }
-        is_cold
+    /// The same for a stretch of a scan, or one record. It goes by what the kernel says and leaves the processor alone; answers
+    /// those that the disk is asked for: all from the first on that is not in memory.
+    pub(crate) fn expect_in_scan<'a, 'b>(
+        &'a self,
+        stretch: &'b [Location],
+        fetch: &mut Fetch<'a>,
+    ) -> &'b [Location] {
+        let (Some(&first), Some(last)) = (stretch.first(), stretch.last()) else { return &[] };
+        let found = self.locate(first).ok();
+        let Some((segment, _)) = found.filter(|(segment, within)| is_base(segment, *within, first))
+        else {
+            return &[];
+        };
+        let bytes = first.offset()..last.end();
+        let resident_end = if self.is_all_cold() { 0 } else { self.mapping.resident_end(bytes) };
+        let cold = &stretch[stretch.partition_point(|at| at.end() <= resident_end)..];
+        self.ask_disk(&self.scan_admission, segment, cold, fetch);
+        cold
     }
 
+    /// Whether a stretch that ends with one record goes on with the `next`.
+    pub(crate) fn is_stretch(&self, one: Location, next: Location) -> bool {
+        next.is_close_behind(one)
+            && self.segment_of(one) == self.segment_of(next)
+            && self.is_among_base(next)
+    }
+
+    /// Asks for a stretch by one read.
     fn ask_disk<'a>(
         &self,
         admission: &Admission,
         segment: &'a Segment,
-        at: Location,
+        stretch: &[Location],
         fetch: &mut Fetch<'a>,
     ) {
-        let (file, within) = (&*segment.file, u64::from(segment.within(at)));
+        let (Some(&first), Some(&last)) = (stretch.first(), stretch.last()) else { return };
+        let (file, within) = (&*segment.file, u64::from(segment.within(first)));
+        let len = last.end() - first.offset();
         // Small ones that lie together come in one page.
-        let is_apart =
-            fetch.last.replace(at).is_none_or(|last| is_large(at) || !at.is_close_to(last));
+        let is_apart = fetch
+            .last
+            .replace(last)
+            .is_none_or(|before| is_large(first) || !first.is_close_to(before));
         // The other policies read through a mapping whatever happens.
-        let goes_past = !self.admits(admission, segment, at, at.allocated())
+        let goes_past = !self.admits(admission, segment, first, len)
             && is_apart
             && self.read_policy == ReadPolicy::Adaptive
-            && file.direct().is_some_and(|file| fetch.reads.add(file, within, at.allocated()));
-        if goes_past {
-            fetch.records.push((at, file, within));
-        } else {
-            file.fetch(within, at.allocated());
+            && file.direct().is_some_and(|file| fetch.reads.add(file, within, len));
+        if !goes_past {
+            return file.fetch(within, len);
         }
+        let part = fetch.parts.len();
+        fetch.parts.push((file, within..within + len));
+        let place =
+            |&at: &Location| Place { at, part, from: (at.offset() - first.offset()) as usize };
+        fetch.places.extend(stretch.iter().map(place));
     }
 }

@@ -133,12 +133,14 @@ impl ValueLog {
 
     /// Whether a record can be part of a run.
     pub(crate) fn fits_a_run(&self, at: Location) -> bool {
-        let is_among_base = |segment: &Segment| {
+        is_large(at) && at.allocated() <= MOST_WINDOW && self.is_among_base(at)
+    }
+
+    /// Whether a record lies below the base of its segment, where nothing beside it changes either.
+    pub(super) fn is_among_base(&self, at: Location) -> bool {
+        self.segment(self.segment_of(at)).is_some_and(|segment| {
             // Acquire: with the Release of who raises it.
             at.end() <= segment.start + u64::from(segment.base.load(Ordering::Acquire))
-        };
-        is_large(at)
-            && at.allocated() <= MOST_WINDOW
-            && self.segment(self.segment_of(at)).is_some_and(is_among_base)
+        })
     }
 }
