@@ -2,6 +2,8 @@
 //!
 //! Invariant: everything is durable when a function returns.
 
+use std::time::{Duration, Instant};
+
 use anyhow::Result;
 use vmemkv_engine::{Engine, MAX_BATCH_OPERATIONS, Operation, ScanOptions};
 
@@ -45,6 +47,29 @@ pub(crate) fn count(engine: &Engine) -> Result<u64> {
     }
 }
 
+/// Waits until the engine has put in order what it does at rest, or gets no further with it.
+pub(crate) fn wait_until_ordered(engine: &Engine) {
+    const PATIENCE: Duration = Duration::from_secs(60);
+    let look = || {
+        let stats = engine.stats();
+        (stats.shards_to_order, stats.counters.defragment_copied_bytes)
+    };
+    let (mut last, mut changed_at) = (look(), Instant::now());
+    let had_work = last.0 > 0;
+    while last.0 > 0 && changed_at.elapsed() < PATIENCE {
+        std::thread::sleep(Duration::from_millis(250));
+        let now = look();
+        if std::mem::replace(&mut last, now) != now {
+            changed_at = Instant::now();
+        }
+    }
+    if last.0 > 0 {
+        eprintln!("vmemkv-bench: {} shards are left out of order: is the disk full?", last.0);
+    } else if had_work {
+        wait_until_idle(engine, PATIENCE.as_secs());
+    }
+}
+
 /// Waits until the background jobs have nothing to do, or for `seconds`; false if they still had.
 pub(crate) fn wait_until_idle(engine: &Engine, seconds: u64) -> bool {
     const LOOKS_A_SECOND: u64 = 4;
@@ -57,7 +82,7 @@ pub(crate) fn wait_until_idle(engine: &Engine, seconds: u64) -> bool {
     };
     let (mut last, mut same) = (look(), 0);
     for _ in 0..seconds * LOOKS_A_SECOND {
-        std::thread::sleep(std::time::Duration::from_millis(1000 / LOOKS_A_SECOND));
+        std::thread::sleep(Duration::from_millis(1000 / LOOKS_A_SECOND));
         let now = look();
         same = if now == last { same + 1 } else { 0 };
         if same == SAME {

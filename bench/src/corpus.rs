@@ -126,7 +126,7 @@ impl Corpus {
             progress.show(done);
             Ok(())
         })?;
-        store.settle()?;
+        self.settle(store.as_ref())?;
         progress.end();
         if self.aged {
             self.age(store.as_ref(), &keys, &values)?;
@@ -150,9 +150,15 @@ impl Corpus {
         })?;
         let deletes = records().filter(|&record| is_aged_delete(record));
         store.unload(deletes.map(|record| keys.key(KeyKind::Existing, record)).collect())?;
-        store.settle()?;
+        self.settle(store)?;
         progress.end();
         Ok(())
+    }
+
+    /// Ends a load. The seeds' harness goes on at once; a store in the field has had time for its own jobs.
+    fn settle(&self, store: &dyn Store) -> Result<()> {
+        store.settle()?;
+        if self.flavour == Flavour::Field { store.rest() } else { Ok(()) }
     }
 
     /// Puts together what is scanned together, in a copy.

@@ -171,6 +171,7 @@ impl Core {
             last_checkpoint: self.last_checkpoint.lock().clone(),
             last_reorganize_us: self.last_reorganize_us.load(Ordering::Relaxed),
             last_order_us: self.last_order_us.load(Ordering::Relaxed),
+            shards_to_order: self.shards_to_order(),
         }
     }
 }

@@ -155,6 +155,10 @@ pub struct Options {
     /// space, log and all. Beyond it writers wait for what reclaims space. More of it means fewer
     /// copies. Small data is allowed more.
     pub dead_space_percent: u32,
+    /// With at least so many bytes of live values, small ones that lie scattered are put in key order
+    /// whenever the engine has rested for 10 s, if disk and `dead_space_percent` have room for a third of them.
+    /// Scans beyond memory then take a fraction of the reads. `u64::MAX`: only when scans have paid for it.
+    pub order_at_rest_bytes: u64,
     /// Reorganize, checkpoint and defragment by themselves. Off: only by call.
     pub background: bool,
     /// Threads that reorganize and split shards. Checkpoints have one of their own.
@@ -190,6 +194,7 @@ impl Default for Options {
             wal_keep_bytes: 256 << 20,
             write_once_bytes: 16 << 10,
             dead_space_percent: 48,
+            order_at_rest_bytes: 256 << 20,
             background: true,
             job_threads: 1,
             clock: Clock::default(),

@@ -328,4 +328,7 @@ pub struct Stats {
     /// How long records were last put in order, in microseconds: a call, or a shard in the
     /// background.
     pub last_order_us: u64,
+    /// Shards that wait for the engine to rest: their records are then looked at, and put in order if they
+    /// lie scattered.
+    pub shards_to_order: u64,
 }

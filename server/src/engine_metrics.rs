@@ -119,6 +119,11 @@ fn write_sizes(stats: &Stats, out: &mut String) {
         ("frozen_entries", "Of those, keys that are being merged.", index.frozen_entries),
         ("value_live_bytes", "Records that keys point to.", values.live_bytes),
         ("value_dead_bytes", "Space of records that no key points to.", values.dead_bytes),
+        (
+            "shards_to_order",
+            "Shards that are looked at, and put in key order if need be, when the server rests.",
+            stats.shards_to_order,
+        ),
         ("index_bytes", "Memory of the index.", index.memory_bytes),
         ("index_budget_bytes", "What it may take.", index.budget_bytes),
     ] {

@@ -54,6 +54,7 @@ fn what_was_loaded_and_what_was_written_is_there_after_a_reopen() {
         store.load((0..3000).rev().map(pair).collect()).expect("load");
         store.unload((0..1000).map(|i| pair(3 * i).0).collect()).expect("unload");
         store.settle().expect("settle");
+        store.rest().expect("rest");
         store.close().expect("close");
         let store = reopen();
         store.warm_up_writes().expect("warm up");

@@ -52,6 +52,10 @@ pub(crate) trait Store: Sync {
     fn unload(&self, keys: Vec<Vec<u8>>) -> Result<()>;
     /// Makes everything durable and brings the store into its resting shape.
     fn settle(&self) -> Result<()>;
+    /// Leaves the store alone until it has ended the work that it takes up by itself. It is asked for none.
+    fn rest(&self) -> Result<()> {
+        Ok(())
+    }
     /// Makes a store that was just opened like one that has taken writes for long, where that is faster.
     fn warm_up_writes(&self) -> Result<()> {
         Ok(())

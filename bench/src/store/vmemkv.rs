@@ -140,6 +140,11 @@ impl Store for VmemkvStore {
         Ok(())
     }
 
+    fn rest(&self) -> Result<()> {
+        crate::bulk::wait_until_ordered(&self.engine);
+        Ok(())
+    }
+
     fn get(&self, key: &[u8], read: &mut dyn FnMut(&[u8])) -> Result<bool> {
         Ok(self.engine.get_with(key, read)?.is_some())
     }

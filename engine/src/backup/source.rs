@@ -32,7 +32,7 @@ pub(super) type Take<'a> = dyn FnMut(&BackupPart<'_>) -> Result<()> + 'a;
 
 impl Core {
     /// See [`Engine::backup`](crate::Engine::backup).
-    pub(super) fn backup(
+    pub(crate) fn backup(
         &self,
         options: &BackupOptions,
         take: &mut Take<'_>,

@@ -1,5 +1,5 @@
-//! What the scans of a shard have paid for records that do not lie in key order, and what was
-//! rewritten for their sake.
+//! What the scans of a shard have paid for records that do not lie in key order, what was
+//! rewritten for their sake, and how the records were found to lie.
 //!
 //! Invariants: only scans that wait for the disk touch the count of jumps, and only who rewrites
 //! touches the rest; all of it is an estimate, and is forgotten when the engine closes.
@@ -18,6 +18,8 @@ pub(crate) struct ColdScans {
     jumps: AtomicU64,
     /// A leaf among the locks.
     rewrites: Mutex<Rewrites>,
+    /// Another leaf.
+    pub(crate) layout: Mutex<Layout>,
 }
 
 /// What rewrites have done to a shard.
@@ -29,6 +31,18 @@ pub(crate) struct Rewrites {
     pub(crate) last: Option<Instant>,
     /// Changes up to here have paid.
     paid_to: Revision,
+}
+
+/// What a look at all records of a shard has found.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Layout {
+    /// There was none.
+    #[default]
+    Unknown,
+    /// They are to be put in order, and some still are.
+    Scattered,
+    /// With the changes up to this one they needed nothing.
+    Fair(Revision),
 }
 
 impl ColdScans {
@@ -44,7 +58,7 @@ impl ColdScans {
             all.paid_to = all.paid_to.max(rewrites.paid_to);
         }
         let rewrites = Mutex::new(Rewrites { unpaid: all.unpaid / parts, ..all });
-        Self { jumps: (jumps / parts).into(), rewrites }
+        Self { jumps: (jumps / parts).into(), rewrites, layout: Mutex::default() }
     }
 
     /// As many jumps more.

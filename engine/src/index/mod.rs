@@ -83,6 +83,7 @@ pub(crate) use append_region::AppendRegion;
 pub(crate) use approach::Approach;
 pub(crate) use bundle::Bundle;
 pub(crate) use chain::join_chain;
+pub(crate) use cold_scans::Layout;
 pub(crate) use entry::{Entry, Slot};
 pub(crate) use importing::Importing;
 pub(crate) use index_file::{Meta, decode, encode, encode_changes};

@@ -12,6 +12,7 @@ mod read_limit;
 mod reclaim_policy;
 mod reclaimer;
 mod requests;
+mod rest;
 mod scheduler;
 pub(crate) mod sharding;
 pub(crate) mod triggers;

@@ -4,13 +4,18 @@
 //! and what they have paid is at most as much again. Updates undo the order, so each record that a
 //! rewrite moved has to be paid for once more, by a change of the shard.
 //!
+//! An engine that rests does not wait for scans: it looks at each shard, and again when it has changed much.
+//!
 //! Invariants:
-//! - over time no more is rewritten than scans have lost to jumps, nor, beside each record once
+//! - over time no more is rewritten beside others' work than scans have lost to jumps, nor, beside each record once
 //!   or twice, than has been changed, however scans and updates mix;
 //! - copies take neither what is kept on the disk for others nor what slows writers down; what
 //!   they leave behind is dead space like any other, within the same allowance.
 
 use std::time::Duration;
+
+use crate::index::Layout;
+use crate::types::Revision;
 
 /// What a jump costs a scan, in bytes read from a device: about two pages that it reads around
 /// the record.
@@ -75,6 +80,15 @@ pub(crate) fn choose(shards: &[Scanned]) -> Option<usize> {
     most.map(|(number, _)| number)
 }
 
+/// Whether an engine that rests has something to do for a shard of so many `entries`, whose last change
+/// was `revision`.
+pub(crate) fn waits_for_rest(layout: Layout, revision: Revision, entries: u64) -> bool {
+    match layout {
+        Layout::Unknown | Layout::Scattered => true,
+        Layout::Fair(then) => revision.0.saturating_sub(then.0) > entries / 4,
+    }
+}
+
 /// The space that copies may take, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Room {
@@ -99,6 +113,12 @@ pub(crate) fn slice_bytes(room: &Room) -> Option<u64> {
     let as_waste = (2 * room.segment).saturating_sub(room.dead);
     let bytes = by_disk.min(by_allowance.max(as_waste)).min(SLICE_BYTES);
     (bytes >= LEAST_SLICE_BYTES).then_some(bytes)
+}
+
+/// Whether there is room to put `live` bytes in order that no scan has paid for. With less, each slice is followed by
+/// emptying segments that are hardly dead, which copies the store many times over, or by nothing that is worth emptying.
+pub(crate) fn has_room_at_rest(room: &Room, live: u64, dead_space_percent: u32) -> bool {
+    dead_space_percent >= 33 && room.beside_reserve.saturating_add(room.dead) >= live / 3
 }
 
 #[cfg(test)]
@@ -196,5 +216,14 @@ mod tests {
         assert_eq!(slice_bytes(&Room { dead: 32 * MIB, ..young }), None);
         // But never on a full disk.
         assert_eq!(slice_bytes(&Room { beside_reserve: 0, ..young }), None);
+    }
+
+    #[test]
+    fn at_rest_a_third_of_the_values_must_have_room_to_be_dead() {
+        let with = |beside_reserve, dead, percent| {
+            has_room_at_rest(&Room { beside_reserve, dead, ..ROOM }, 300, percent)
+        };
+        assert!(with(100, 0, 48) && with(10, 90, 33));
+        assert!(!with(99, 0, 48) && !with(u64::MAX, 1, 32));
     }
 }

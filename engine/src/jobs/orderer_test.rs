@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::api::{Condition, ScanOptions};
+use crate::backup::BackupOptions;
 use crate::engine::Engine;
 use crate::index::{RangeIter, Slot};
 use crate::io::OsDisk;
@@ -196,5 +197,90 @@ fn the_thread_that_reclaims_space_does_it() {
     for number in 0..KEYS {
         assert_eq!(engine.get(&key(number)).unwrap(), Some(value(number, 0)));
     }
+    engine.close().unwrap();
+}
+
+fn at_rest() -> Options {
+    Options { order_at_rest_bytes: 1 << 20, ..options() }
+}
+
+/// Lets the engine rest until the orderer has nothing left to do; the records that it has moved.
+fn rest(core: &Core, orderer: &mut Orderer, clock: &mut Clock) -> u64 {
+    let before = counters(core).order_records;
+    assert!(!orderer.step(core, clock.after(1)), "there was work a moment ago");
+    let now = clock.after(10);
+    let steps = (0..100).take_while(|_| orderer.step(core, now)).count();
+    assert!(steps < 100);
+    counters(core).order_records - before
+}
+
+#[test]
+fn at_rest_a_random_load_is_put_in_order_and_again_only_when_most_of_it_is_undone() {
+    // Nobody reclaims space here.
+    let (_dir, core) = loaded(Options { checkpoint_wal_bytes: 1 << 30, ..at_rest() });
+    let mut clock = Clock(Instant::now());
+    let mut orderer = Orderer::new(clock.0);
+    for _ in 0..20 {
+        (0..20).for_each(|number| drop(core.get(&key(number)).unwrap()));
+        assert!(!orderer.step(&core, clock.after(1)), "others work");
+    }
+    assert!(rest(&core, &mut orderer, &mut clock) >= KEYS);
+    assert!(jumps(&core) < KEYS as usize / 100, "{}", jumps(&core));
+    assert!(core.next_at_rest().is_none());
+    let mut update = |part: u64, version| {
+        let numbers = (0..KEYS).map(|step| step * 1237 % KEYS);
+        numbers.filter(|number| number % 6 < part).for_each(|number| put(&core, number, version));
+        close_segment(&core);
+        assert!(core.next_at_rest().is_some(), "it is looked at again");
+        rest(&core, &mut orderer, &mut clock)
+    };
+    assert_eq!(update(2, 1), 0);
+    let moved = update(5, 2);
+    assert!(moved >= KEYS / 6 * 5, "{moved}: {:?}", core.order_room());
+    check(&core, |number| if number % 6 < 5 { 2 } else { 0 });
+}
+
+#[test]
+fn at_rest_nothing_is_moved_of_a_small_store_nor_without_room() {
+    let small = Options { order_at_rest_bytes: 8 << 20, ..at_rest() };
+    let tight = Options { capacity_bytes: Some(64 << 20), ..at_rest() };
+    for options in [small, tight, Options { dead_space_percent: 20, ..at_rest() }] {
+        let (_dir, core) = loaded(options);
+        let mut clock = Clock(Instant::now());
+        assert_eq!(rest(&core, &mut Orderer::new(clock.0), &mut clock), 0);
+    }
+}
+
+#[test]
+fn a_backup_is_no_rest_and_what_it_has_held_is_put_in_order_afterwards() {
+    let (_dir, core) = loaded(at_rest());
+    let mut clock = Clock(Instant::now());
+    let mut orderer = Orderer::new(clock.0);
+    let mut during = None;
+    core.backup(&BackupOptions::default(), &mut |_| {
+        during.get_or_insert_with(|| rest(&core, &mut orderer, &mut clock));
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(during, Some(0));
+    scan(&core, 1);
+    assert!(rest(&core, &mut orderer, &mut clock) >= KEYS);
+}
+
+#[test]
+fn the_thread_orders_at_rest_what_no_checkpoint_has_seen_and_says_when_it_is_done() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options { background: true, checkpoint_wal_bytes: 1 << 30, ..at_rest() };
+    let engine = Engine::open_on(Arc::new(OsDisk::new(dir.path())), options).unwrap();
+    let (core, keys) = (&*engine.core, 10_007);
+    (0..keys).for_each(|step| put(core, step * 1237 % keys, 0));
+    assert_eq!(engine.stats().shards_to_order, 1);
+    let until = Instant::now() + Duration::from_secs(120);
+    while engine.stats().shards_to_order > 0 {
+        assert!(Instant::now() < until, "{:?}", counters(core));
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    // All but those of the segment that is being written.
+    assert!(counters(core).order_records > keys * 3 / 4, "{:?}", counters(core));
     engine.close().unwrap();
 }

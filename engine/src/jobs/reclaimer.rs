@@ -1,7 +1,7 @@
 //! The thread that keeps dead bytes within bounds, and the disk from filling up.
 //!
-//! While there is nothing of that to do, it puts records in key order for scans that pay for
-//! disorder, and gives idle memory back.
+//! While there is nothing of that to do, it puts records in key order for scans,
+//! and gives idle memory back.
 //!
 //! Invariants: it never holds up reorganizes and checkpoints that others asked for; it yields to
 //! whoever works in the foreground, the less so the more is dead; it ends at the next step of

@@ -1,4 +1,4 @@
-//! The time that decides what has expired, and which large values were verified a moment ago.
+//! The time that decides what has expired.
 //!
 //! Invariant: milliseconds since 1970, as the machine says; it may be set, and go back. Nobody else looks at it.
 

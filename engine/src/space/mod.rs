@@ -133,6 +133,11 @@ impl Space {
         self.log_holds.begin()
     }
 
+    /// Whether somebody [holds it](Self::hold_log).
+    pub(crate) fn keeps_log_for_a_copy(&self) -> bool {
+        self.log_holds.any()
+    }
+
     /// A job has done a piece of its work.
     pub(crate) fn stir(&self) {
         self.stirs.fetch_add(1, Ordering::Relaxed);

@@ -92,6 +92,9 @@ pub struct EngineConfig {
     /// How much larger than the live values the files may be on a disk with room, percent. Beyond it
     /// writers wait for what reclaims space. A small store gets up to 256 MiB all the same.
     pub dead_space_percent: u32,
+    /// With at least so many bytes of values, small ones that lie scattered are put in key order for scans
+    /// whenever the server has rested for 10 s. 0: only when scans have paid for it.
+    pub order_at_rest_bytes: u64,
     /// Reorganize, checkpoint and defragment by themselves. Off: only by call.
     pub background: bool,
     /// Threads that reorganize and split shards. Checkpoints have one of their own.
@@ -121,6 +124,7 @@ impl Default for EngineConfig {
             wal_keep_bytes: options.wal_keep_bytes,
             write_once_bytes: options.write_once_bytes,
             dead_space_percent: options.dead_space_percent,
+            order_at_rest_bytes: options.order_at_rest_bytes,
             background: options.background,
             job_threads: options.job_threads,
         }
@@ -166,6 +170,10 @@ impl EngineConfig {
                 bytes => bytes,
             },
             dead_space_percent: self.dead_space_percent,
+            order_at_rest_bytes: match self.order_at_rest_bytes {
+                0 => u64::MAX,
+                bytes => bytes,
+            },
             background: self.background,
             job_threads: self.job_threads,
             ..Options::default()

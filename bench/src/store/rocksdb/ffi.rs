@@ -93,6 +93,11 @@ unsafe extern "C" {
         options: *const FlushOptions,
         complaint: Complaint,
     );
+    pub(super) fn rocksdb_property_int(
+        database: *mut Database,
+        name: *const c_char,
+        value: *mut u64,
+    ) -> c_int;
     pub(super) fn rocksdb_compact_range(
         database: *mut Database,
         start: *const c_char,

@@ -7,12 +7,12 @@ mod ffi;
 mod lent;
 mod options;
 
-use std::ffi::{CString, c_char};
+use std::ffi::{CStr, CString, c_char};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::ptr;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use lent::{Cursor, Pinned};
 use options::{Options, TUNED_BUFFER_BYTES, opens_what_was_used_again};
@@ -122,6 +122,15 @@ impl RocksDb {
         unsafe { ffi::rocksdb_compact_range(self.database, ptr::null(), 0, ptr::null(), 0) };
     }
 
+    /// One of the numbers that RocksDB keeps about itself.
+    fn property(&self, name: &CStr) -> Result<u64> {
+        let mut value = 0;
+        // SAFETY: the database is there, the name ends with a zero, and one number is written.
+        let status = unsafe { ffi::rocksdb_property_int(self.database, name.as_ptr(), &mut value) };
+        ensure!(status == 0, "RocksDB has no property {name:?}");
+        Ok(value)
+    }
+
     /// Takes the log to its usual length and ends it, with no trace in the data.
     fn use_up_log(&self) -> Result<()> {
         const KEY: &[u8] = b"~";
@@ -192,6 +201,16 @@ impl Store for RocksDb {
         // The seeds' harness leaves its corpus as the load left it.
         if self.configuration == Configuration::Tuned {
             self.compact();
+        }
+        Ok(())
+    }
+
+    fn rest(&self) -> Result<()> {
+        while self.property(c"rocksdb.compaction-pending")? > 0
+            || self.property(c"rocksdb.num-running-compactions")? > 0
+        {
+            ensure!(self.property(c"rocksdb.background-errors")? == 0, "a compaction failed");
+            std::thread::sleep(std::time::Duration::from_millis(250));
         }
         Ok(())
     }
@@ -305,7 +324,7 @@ fn checked<T>(call: impl FnOnce(ffi::Complaint) -> T) -> Result<T> {
     }
     // SAFETY: RocksDB leaves a string that ends with a zero byte and is ours to free.
     let text = unsafe {
-        let text = std::ffi::CStr::from_ptr(complaint).to_string_lossy().into_owned();
+        let text = CStr::from_ptr(complaint).to_string_lossy().into_owned();
         ffi::rocksdb_free(complaint.cast());
         text
     };

@@ -9,7 +9,7 @@ use crate::value_log::Location;
 
 /// What a scan over some records meets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Disorder {
+pub(crate) struct Disorder {
     /// Records looked at.
     pub(super) records: u64,
     /// Bytes of those.
@@ -33,6 +33,21 @@ impl Disorder {
     /// bytes are worth a rewrite: at 1 KiB a record, from one jump in eight records on.
     pub(super) fn is_worth_a_rewrite(&self) -> bool {
         self.jumps.saturating_mul(JUMP_BYTES) > self.bytes
+    }
+
+    /// Whether they are worth it though nobody has scanned them: three steps of four are jumps, as
+    /// after a load in random order, or when half of them have been replaced since they were in order.
+    pub(crate) fn is_scattered(&self) -> bool {
+        self.is_worth_a_rewrite() && 4 * self.jumps >= 3 * self.records
+    }
+
+    /// With the records that follow.
+    pub(super) fn and(self, more: Self) -> Self {
+        Self {
+            records: self.records + more.records,
+            bytes: self.bytes + more.bytes,
+            jumps: self.jumps + more.jumps,
+        }
     }
 }
 
@@ -67,5 +82,13 @@ mod tests {
         assert!(Disorder::of(&records(1000, 1024, 5)).is_worth_a_rewrite());
         assert!(Disorder::of(&records(1000, 1024, 1)).is_worth_a_rewrite());
         assert!(!Disorder::of(&records(1000, 64 << 10, 1)).is_worth_a_rewrite());
+    }
+
+    #[test]
+    fn unasked_it_takes_small_records_that_nearly_all_lie_apart() {
+        let of = |len, each| Disorder::of(&records(1000, len, each));
+        assert!(of(1024, 1).is_scattered() && of(1024, 1).and(of(1024, 1)).is_scattered());
+        assert!(!of(1024, 2).is_scattered() && !of(1024, 1).and(of(1024, 3)).is_scattered());
+        assert!(!of(8 << 10, 1).is_scattered() && !Disorder::default().is_scattered());
     }
 }

@@ -91,6 +91,20 @@ impl Core {
         result.map(|()| report)
     }
 
+    /// How far the records of `range` lie from key order; `None`: `control` has ended the look.
+    pub(crate) fn disorder_of(&self, range: &KeyRange, control: &Control<'_>) -> Option<Disorder> {
+        let mut work = Work::new(control);
+        let (mut rest, mut all) = (range.clone(), Disorder::default());
+        loop {
+            let slice = self.slice(&rest, |_| true, u64::MAX, &mut work);
+            all = all.and(Disorder::of(&slice.locations));
+            match slice.next {
+                Some(key) if !slice.cancelled => rest.start = key,
+                _ => return (!slice.cancelled).then_some(all),
+            }
+        }
+    }
+
     /// The space that there is for copies.
     pub(crate) fn order_room(&self) -> Room {
         let disk = self.look();
@@ -125,7 +139,7 @@ impl Core {
         let mut candidates: HashSet<u32> =
             self.store.value_log.candidates().iter().map(|segment| segment.number).collect();
         candidates.retain(|number| !state.damaged.contains(number));
-        let slice = self.slice(rest, &candidates, most, work);
+        let slice = self.slice(rest, |number| candidates.contains(&number), most, work);
         if slice.cancelled {
             return Ok(Next::End);
         }
@@ -163,7 +177,7 @@ impl Core {
         let sources = log.hold_sources(&numbers);
         let held: HashSet<u32> = numbers.into_iter().filter(|one| sources.holds(*one)).collect();
         // Again: before they were held, a segment may have been freed and used anew.
-        let slice = self.slice(range, &held, most, work);
+        let slice = self.slice(range, |number| held.contains(&number), most, work);
         if slice.cancelled {
             return Ok(Outcome::Cancelled);
         }
@@ -175,12 +189,12 @@ impl Core {
         Ok(outcome)
     }
 
-    /// The first records of `range` that lie in the segments, in key order: as many as `most` bytes
+    /// The first records of `range` that lie in segments that are wanted, in key order: as many as `most` bytes
     /// take.
     fn slice(
         &self,
         range: &KeyRange,
-        segments: &HashSet<u32>,
+        is_wanted: impl Fn(u32) -> bool,
         most: u64,
         work: &mut Work<'_>,
     ) -> Slice {
@@ -197,7 +211,7 @@ impl Core {
                 let mut items = RangeIter::new(&bundle, rest.intersect(&shard.range), false);
                 while let Some(item) = items.next() {
                     if let Slot::Value(at) = item.entry.decode()
-                        && segments.contains(&log.segment_of(Location(at)))
+                        && is_wanted(log.segment_of(Location(at)))
                     {
                         slice.locations.push(Location(at));
                         bytes += Location(at).allocated();
