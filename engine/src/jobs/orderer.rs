@@ -183,12 +183,13 @@ impl Core {
         (!self.is_copied() && self.orders_at_rest()).then(|| Arc::clone(shard))
     }
 
-    /// Looks at where the records of a shard lie, politely. `None`: the engine closes.
+    /// Looks at where the records of a shard lie, politely. `None`: writers need this thread, or the engine closes.
     fn is_scattered(&self, shard: &Shard) -> Option<bool> {
         let pace = Pace::new(self, &|| DUTY);
         let disorder = self.disorder_of(&shard.range, &|_| {
             pace.step(0);
-            if self.requests.is_closed() { Continue::No } else { Continue::Yes }
+            let ends = self.requests.is_closed() || self.space.slows_writers();
+            if ends { Continue::No } else { Continue::Yes }
         })?;
         Some(disorder.is_scattered())
     }

@@ -203,16 +203,21 @@ fn small_records_that_lie_together_come_by_one_read_whatever_is_between_them_in_
     log.make_memory_short();
     for reverse in [false, true] {
         let before = log.scan_reads();
-        let range = KeyRange::new(key(0), key(100));
+        let (range, limit) = (KeyRange::new(key(0), key(100)), 100);
         let mut numbers =
-            cold.scan(&ScanOptions { range, reverse, ..ScanOptions::default() }).unwrap();
+            cold.scan(&ScanOptions { range, limit, reverse, ..ScanOptions::default() }).unwrap();
         numbers.sort_unstable();
         assert_eq!(numbers, Vec::from_iter(0..100));
         // Those that were written first, and the updates.
         assert_eq!(log.scan_reads() - before, 2);
     }
-    let rest = ScanOptions { range: KeyRange::new(key(100), Vec::new()), ..ScanOptions::default() };
-    assert_eq!(cold.scan(&rest).unwrap(), Vec::from_iter(100..150));
+    // Without a limit the main way is left to windows.
+    for (limit, reads) in [(100, 2), (0, 1)] {
+        let (before, range) = (log.scan_reads(), KeyRange::new(key(100), key(200)));
+        let numbers = cold.scan(&ScanOptions { range, limit, ..ScanOptions::default() });
+        assert_eq!(numbers.unwrap(), Vec::from_iter(100..150));
+        assert_eq!(log.scan_reads() - before, reads);
+    }
 }
 
 #[test]

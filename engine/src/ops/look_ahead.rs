@@ -124,12 +124,9 @@ impl LookAhead {
             let is_enough = bytes >= MOST_BYTES || bytes + run_bytes >= wanted_bytes;
             Ok(if entries == most || is_enough { Walk::Stop } else { Walk::On })
         });
-        // Windows that grow are better for a long way straight ahead.
-        if !small.jumps.is_empty() || left.entries <= MOST_ENTRIES {
-            let (records, jumps) = small.ask_disk(log, &mut fetch);
-            fetched += records;
-            core.count_cold_jumps(key, jumps);
-        }
+        let (records, jumps) = small.ask_disk(log, &mut fetch, left.entries > MOST_ENTRIES);
+        fetched += records;
+        core.count_cold_jumps(key, jumps);
         self.ahead += entries;
         // Before the next is taken, so that a scan holds one buffer for them.
         reader.fetched = Fetched::default();
@@ -172,14 +169,24 @@ impl Small {
         }
     }
 
-    /// Asks for those that are not in memory; how many they are, and how many of them are jumps.
-    fn ask_disk<'a>(mut self, log: &'a ValueLog, fetch: &mut Fetch<'a>) -> (u64, u64) {
+    /// Asks for those that are not in memory; how many they are, and how many of them are jumps. `is_long`: the
+    /// scan goes on behind them.
+    fn ask_disk<'a>(
+        mut self,
+        log: &'a ValueLog,
+        fetch: &mut Fetch<'a>,
+        is_long: bool,
+    ) -> (u64, u64) {
         self.all.sort_unstable_by_key(|at| at.0);
         self.jumps.sort_unstable_by_key(|at| at.0);
         let is_jump =
             |at: &&Location| self.jumps.binary_search_by_key(&at.0, |jump| jump.0).is_ok();
         let (mut records, mut jumps) = (0, 0);
         for stretch in self.all.chunk_by(|one, next| log.is_stretch(*one, *next)) {
+            if is_long && 2 * stretch.iter().filter(|at| !is_jump(at)).count() > self.all.len() {
+                // Its main way: windows that grow take more of it at once than a look sees.
+                continue;
+            }
             let cold = log.expect_in_scan(stretch, fetch);
             records += cold.len() as u64;
             jumps += cold.iter().filter(is_jump).count() as u64;

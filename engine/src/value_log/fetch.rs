@@ -97,7 +97,7 @@ impl ValueLog {
     }
 
     /// The same for a stretch of a scan, or one record. It goes by what the kernel says and leaves the processor alone; answers
-    /// those that the disk is asked for: all from the first on that is not in memory.
+    /// those that the disk is asked for: from the first to the last one that is not in memory.
     pub(crate) fn expect_in_scan<'a, 'b>(
         &'a self,
         stretch: &'b [Location],
@@ -112,6 +112,9 @@ impl ValueLog {
         let bytes = first.offset()..last.end();
         let resident_end = if self.is_all_cold() { 0 } else { self.mapping.resident_end(bytes) };
         let cold = &stretch[stretch.partition_point(|at| at.end() <= resident_end)..];
+        let behind_first = cold.iter().skip(1).rev();
+        let cold =
+            &cold[..cold.len() - behind_first.take_while(|at| !self.is_cold_base(**at)).count()];
         self.ask_disk(&self.scan_admission, segment, cold, fetch);
         cold
     }
