@@ -1,18 +1,21 @@
-//! [`Codec`]: prost's, with a look at the size of a batch frame before it is decoded.
+//! [`Codec`]: prost's, with a look at the size of a batch frame before it is decoded, and a [quicker way](gets) for BatchGet.
 //!
-//! Why: an empty key or operation is two bytes on the wire and up to a hundred times that in memory, so one message
+//! Why the look: an empty key or operation is two bytes on the wire and up to a hundred times that in memory, so one message
 //! of 16 MiB could take gigabytes before its limit is checked.
 //!
 //! Invariant: what it refuses, the [checks](crate::check) would refuse too.
 
-use std::any::TypeId;
+mod gets;
+
+use std::any::{Any, TypeId};
+use std::marker::PhantomData;
 
 use bytes::Buf as _;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use tonic::Status;
 use tonic::codec::{self, DecodeBuf};
-use tonic_prost::{ProstDecoder, ProstEncoder};
+use tonic_prost::ProstEncoder;
 
 use crate::check::check_count;
 use crate::{ApiError, v1};
@@ -39,14 +42,14 @@ const OF_PUTS: &[Repeated] = &[
 ];
 
 /// Of all our services: it encodes `T` and decodes `U`.
-pub(crate) struct Codec<T, U>(std::marker::PhantomData<(T, U)>);
+pub(crate) struct Codec<T, U>(PhantomData<(T, U)>);
 
 /// Of a [`Codec`].
-pub(crate) struct Decoder<U>(ProstDecoder<U>);
+pub(crate) struct Decoder<U>(PhantomData<U>);
 
 impl<T, U> Default for Codec<T, U> {
     fn default() -> Self {
-        Self(std::marker::PhantomData)
+        Self(PhantomData)
     }
 }
 
@@ -65,7 +68,7 @@ where
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        Decoder(ProstDecoder::default())
+        Decoder(PhantomData)
     }
 }
 
@@ -78,7 +81,18 @@ impl<U: Message + Default + 'static> codec::Decoder for Decoder<U> {
             // tonic has a message in one piece.
             check_counts::<U>(message.chunk()).map_err(|error| error.to_status())?;
         }
-        self.0.decode(message)
+        let mut item = U::default();
+        let mut whole = || message.copy_to_bytes(message.remaining());
+        let any: &mut dyn Any = &mut item;
+        let merged = if let Some(frame) = any.downcast_mut() {
+            gets::merge_request(frame, &whole())
+        } else if let Some(answer) = any.downcast_mut() {
+            gets::merge_response(answer, &whole())
+        } else {
+            item.merge(message)
+        };
+        // As gRPC's list of status codes has it for what cannot be parsed.
+        merged.map(|()| Some(item)).map_err(|error| Status::internal(error.to_string()))
     }
 }
 

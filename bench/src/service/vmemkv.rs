@@ -100,8 +100,8 @@ async fn batch_gets(mut client: KvClient<Channel>, work: &mut Work) -> Result<()
     let (frames, requests) = mpsc::channel(work.in_flight);
     let mut under_way = UnderWay::default();
     let send = async |under_way: &mut UnderWay, work: &mut Work| {
-        let Some(frame) = work.next() else { return Ok(()) };
-        let keys = frame.keys.clone();
+        let Some(mut frame) = work.next() else { return Ok(()) };
+        let keys = std::mem::take(&mut frame.keys);
         let request = v1::BatchGetRequest { id: under_way.begin(frame), keys, routes: Vec::new() };
         frames.send(request).await.context("the stream has ended")
     };

@@ -123,6 +123,8 @@ pub(super) struct Frame {
     pub(super) keys: Vec<Bytes>,
     /// Of a write, a value for each.
     pub(super) values: Vec<Bytes>,
+    /// How many keys are to be answered.
+    expected: usize,
     began: Instant,
 }
 
@@ -239,15 +241,13 @@ impl Work {
                 self.noise.slice(from..from + value_bytes)
             })
             .collect();
-        Some(Frame { keys, values, began })
+        let expected = if op == Op::Scan { KEYS_PER_FRAME as usize } else { keys.len() };
+        Some(Frame { keys, values, expected, began })
     }
 
     /// A frame was answered, with so many values if it was a read.
     pub(super) fn done(&mut self, frame: &Frame, answers: usize) -> Result<()> {
-        let expected = match self.plan.op {
-            Op::Scan => KEYS_PER_FRAME as usize,
-            _ => frame.keys.len(),
-        };
+        let expected = frame.expected;
         ensure!(answers == expected, "{answers} answers for {expected} keys");
         self.tally.operations += answers as u64;
         self.tally.latencies.record(frame.began.elapsed());

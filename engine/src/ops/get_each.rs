@@ -15,6 +15,8 @@ use crate::value_log::{Access, Fetch, Location};
 /// Keys that are looked up side by side. More would push what comes first out of the processor's cache; a drive answers
 /// so many reads at once.
 const TOGETHER: usize = 64;
+/// So many keys before it is read, the rest of a record is asked for.
+const AHEAD: usize = 4;
 /// Bytes of values that the disk is asked for ahead.
 const MOST_BYTES: u64 = 4 << 20;
 
@@ -105,7 +107,7 @@ impl Core {
         let (mut later, mut buffer) = (Vec::new(), Vec::new());
         let (mut hits, mut misses) = (0, 0);
         for ((sought, key), number) in all.iter().zip(keys).zip(first..) {
-            let soon = all.get(number - first + 2).and_then(|soon| soon.entry);
+            let soon = all.get(number - first + AHEAD).and_then(|soon| soon.entry);
             if let Some(Slot::Value(at)) = soon.map(Entry::decode) {
                 self.store.value_log.prefetch_rest(Location(at));
             }

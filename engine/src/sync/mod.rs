@@ -13,6 +13,6 @@ mod published;
 mod stripes;
 
 pub(crate) use bell::Bell;
-pub(crate) use prefetch::prefetch;
+pub(crate) use prefetch::{prefetch, prefetch_far};
 pub(crate) use published::Published;
 pub(crate) use stripes::{Held, Stripes, WordIndex};

@@ -80,8 +80,7 @@ impl ValueLog {
         let is_point = matches!(access, Access::Point);
         if is_point {
             // All of it at once, and during the checks: else the value is waited for after the header.
-            self.prefetch(location);
-            self.prefetch_rest(location);
+            self.mapping.prefetch(location.offset(), PREFETCHED + prefetched_rest(location));
         }
         let (segment, within) = self.locate(location)?;
         let wrong = |what| self.bad_record(location, what);
@@ -201,14 +200,11 @@ impl ValueLog {
         self.mapping.prefetch(location.offset(), PREFETCHED);
     }
 
-    /// Asks for what follows [the beginning](Self::prefetch). For a record that is read next but one: the processor has
-    /// room for few such requests.
+    /// Asks for what follows [the beginning](Self::prefetch). For a record that is read after a few others: the processor
+    /// has room for few such requests.
     #[inline]
     pub(crate) fn prefetch_rest(&self, location: Location) {
-        // Records do not begin with a line of the cache.
-        let bytes = (location.allocated() + location.offset() % 64) as usize;
-        let rest = bytes.saturating_sub(PREFETCHED).min(PREFETCHED_LATER);
-        self.mapping.prefetch(location.offset() + PREFETCHED as u64, rest);
+        self.mapping.prefetch_far(location.offset() + PREFETCHED as u64, prefetched_rest(location));
     }
 
     /// Whether a read would be quick: it waits for no disk, as far as can be told, and has not much to unpack.
@@ -313,6 +309,14 @@ impl ValueLog {
         // from being reused.
         unsafe { self.mapping.bytes(location.offset(), location.allocated(), sequential) }
     }
+}
+
+/// Bytes of a record that are fetched ahead, behind its beginning.
+#[inline]
+fn prefetched_rest(location: Location) -> usize {
+    // Records do not begin with a line of the cache.
+    let bytes = (location.allocated() + location.offset() % 64) as usize;
+    bytes.saturating_sub(PREFETCHED).min(PREFETCHED_LATER)
 }
 
 /// One read of exactly the record's bytes.

@@ -58,7 +58,7 @@ impl KeyRange {
 
     /// Whether `key` is within.
     pub fn contains(&self, key: &[u8]) -> bool {
-        key >= self.start.as_ref() && self.end.as_ref().is_none_or(|end| key < end.as_ref())
+        is_from(key, &self.start) && self.end.as_ref().is_none_or(|end| key < end.as_ref())
     }
 
     /// Whether every key of `other` is within.
@@ -101,6 +101,13 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
     let mut end = prefix[..=last].to_vec();
     end[last] += 1;
     Some(end.into())
+}
+
+/// Whether `key` is `start` or lies behind it.
+#[inline]
+pub(super) fn is_from(key: &[u8], start: &[u8]) -> bool {
+    // An empty one lies at an address at which nothing is, and `memcmp` takes 40 ns over that with AVX-512.
+    start.is_empty() || key >= start
 }
 
 #[cfg(test)]

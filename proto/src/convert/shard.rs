@@ -2,7 +2,7 @@
 //!
 //! Invariants: a hint with shard id 0 is no hint.
 
-use crate::convert::KeyRange;
+use super::key_range::{KeyRange, is_from};
 use crate::v1;
 
 impl v1::Shard {
@@ -11,9 +11,14 @@ impl v1::Shard {
         KeyRange::new(self.start.clone(), self.end.clone())
     }
 
+    /// Whether `key` is the shard's first, or lies behind that.
+    pub fn begins_by(&self, key: &[u8]) -> bool {
+        is_from(key, &self.start)
+    }
+
     /// Whether `key` belongs to the shard.
     pub fn contains(&self, key: &[u8]) -> bool {
-        key >= self.start.as_ref() && (self.end.is_empty() || key < self.end.as_ref())
+        self.begins_by(key) && (self.end.is_empty() || key < self.end.as_ref())
     }
 
     /// What a request for this shard says about its destination.

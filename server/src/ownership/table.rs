@@ -281,7 +281,7 @@ impl ShardTable {
     }
 
     fn find(&self, key: &[u8]) -> Option<&OwnedShard> {
-        let behind = self.shards.partition_point(|owned| owned.shard.start.as_ref() <= key);
+        let behind = self.shards.partition_point(|owned| owned.shard.begins_by(key));
         self.shards[..behind].last().filter(|owned| owned.shard.contains(key))
     }
 
@@ -295,7 +295,7 @@ impl ShardTable {
     /// The shard of a key with its neighbours here: a caller that knows none of them has missed a
     /// split, and learns both halves at once.
     fn around(&self, key: &[u8]) -> Vec<Shard> {
-        let behind = self.shards.partition_point(|owned| owned.shard.start.as_ref() <= key);
+        let behind = self.shards.partition_point(|owned| owned.shard.begins_by(key));
         let near = behind.saturating_sub(2)..(behind + 1).min(self.shards.len());
         let near = self.shards[near].iter().map(|owned| owned.shard.clone());
         self.gone_from(key).into_iter().chain(near).collect()
