@@ -53,7 +53,7 @@ pub use backup::{
 pub use engine::Engine;
 pub use error::{Error, ErrorKind, Result};
 pub use feed::{Change, ChangeKind, Changes, ChangesWait, Stretch};
-pub use memory::{SplitAllocator, keep_heap_small, memory_limit_bytes};
+pub use memory::{keep_heap_small, memory_limit_bytes};
 pub use options::*;
 pub use shard_changes::{Freeze, ShardChange};
 pub use space::LogHold;

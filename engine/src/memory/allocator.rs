@@ -1,13 +1,11 @@
 //! What the allocator keeps of memory that was freed. Nothing here does anything with another
-//! allocator than glibc's and [ours](super::SplitAllocator).
+//! allocator than glibc's: those give memory back on their own.
 //!
 //! Invariant: the library never changes how its process allocates; a program asks for that.
 
 /// The allocator gives whole free pages back, wherever they lie; but of those at the end of a
 /// thread's heap, as many as its threshold says stay.
 pub(crate) fn trim_heap() {
-    // By itself it does that only while it is used, and only in whole huge pages even now.
-    mimalloc::collect(true);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: may be called at any time, by any thread.
     unsafe {

@@ -8,7 +8,6 @@
 
 mod allocator;
 mod limit;
-mod split_allocator;
 
 use crate::sync::primitives::atomic::{AtomicU64, Ordering};
 
@@ -16,7 +15,6 @@ pub use allocator::keep_heap_small;
 pub(crate) use allocator::trim_heap;
 pub(crate) use limit::default_budget;
 pub use limit::memory_limit_bytes;
-pub use split_allocator::SplitAllocator;
 
 use crate::error::{Error, ErrorKind};
 

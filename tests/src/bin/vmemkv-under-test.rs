@@ -2,9 +2,6 @@
 //!
 //! Invariant: it is the whole of `vmemkv` and nothing else.
 
-#[global_allocator]
-static ALLOCATOR: vmemkv_engine::SplitAllocator = vmemkv_engine::SplitAllocator;
-
 fn main() -> std::process::ExitCode {
     vmemkv_cli::main_entry()
 }
