@@ -180,6 +180,9 @@ pub(crate) struct PrepareArguments {
     /// Then update and delete some records.
     #[arg(long)]
     pub(crate) aged: bool,
+    /// Leave the store alone until it has ended its own jobs.
+    #[arg(long)]
+    pub(crate) rested: bool,
     /// Defragment this copy instead of loading.
     #[arg(long)]
     pub(crate) defragment: Option<PathBuf>,

@@ -24,12 +24,11 @@ pub(crate) fn run(arguments: Arguments) -> Result<bool> {
         Command::Engine(engine) => measure(&engine),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Prepare(prepare) => {
-            let PrepareArguments { scenario, flavour, records, store, aged, dir, defragment } =
-                prepare;
-            let corpus = Corpus { scenario, flavour, records, store, aged };
-            match defragment {
+            let PrepareArguments { scenario, flavour, records, store, aged, rested, .. } = prepare;
+            let corpus = Corpus { scenario, flavour, records, store, aged, rested };
+            match prepare.defragment {
                 Some(copy) => corpus.defragment(&copy)?,
-                None => corpus.load(&dir)?,
+                None => corpus.load(&prepare.dir)?,
             }
             Ok(true)
         }
@@ -105,6 +104,9 @@ pub(crate) fn prepare(corpus: &Corpus, dir: &Path, defragment: Option<&Path>) ->
         .stdout(Stdio::null());
     if corpus.aged {
         process.arg("--aged");
+    }
+    if corpus.rested {
+        process.arg("--rested");
     }
     if let Some(copy) = defragment {
         process.arg("--defragment").arg(copy);

@@ -68,10 +68,13 @@ pub(crate) struct Corpus {
     pub(crate) store: StoreName,
     /// Whether a tenth of the records was updated and a twentieth deleted since.
     pub(crate) aged: bool,
+    /// Whether the store was left alone until it had ended the jobs that it takes up by itself.
+    pub(crate) rested: bool,
 }
 
 impl Corpus {
-    /// The corpus that a cell starts from.
+    /// The corpus that a cell starts from. The seeds' harness goes on at once after a load; a store in the
+    /// field has had time for its own jobs.
     pub(crate) fn of(cell: &Cell, store: StoreName) -> Self {
         Self {
             scenario: cell.scenario,
@@ -79,6 +82,7 @@ impl Corpus {
             records: cell.loaded_records(),
             store,
             aged: cell.is_aged(),
+            rested: cell.flavour == Flavour::Field,
         }
     }
 
@@ -87,7 +91,8 @@ impl Corpus {
         let (scenario, flavour) = (name(self.scenario), name(self.flavour));
         let store = format!("{}-{}", self.store.name().replace(':', "-"), self.store.version());
         let aged = if self.aged { "-aged" } else { "" };
-        dir.join(format!("corpus-{scenario}-{flavour}-{}-{store}{aged}", self.records))
+        let rested = if self.rested { "-rested" } else { "" };
+        dir.join(format!("corpus-{scenario}-{flavour}-{}-{store}{aged}{rested}", self.records))
     }
 
     /// Whether it has been loaded.
@@ -155,10 +160,10 @@ impl Corpus {
         Ok(())
     }
 
-    /// Ends a load. The seeds' harness goes on at once; a store in the field has had time for its own jobs.
+    /// Ends a load.
     fn settle(&self, store: &dyn Store) -> Result<()> {
         store.settle()?;
-        if self.flavour == Flavour::Field { store.rest() } else { Ok(()) }
+        if self.rested { store.rest() } else { Ok(()) }
     }
 
     /// Puts together what is scanned together, in a copy.
@@ -373,6 +378,21 @@ mod tests {
         assert!(!dir.path().join("run-999999999").exists());
         assert!(["run-1", "run-x", "corpus"].iter().all(|name| dir.path().join(name).exists()));
         drop(scratch);
+    }
+
+    #[test]
+    fn corpora_with_another_past_have_another_place() {
+        let corpus = |aged, rested| Corpus {
+            scenario: Scenario::Ltm1Kb,
+            flavour: Flavour::Field,
+            records: 1000,
+            store: StoreName::Vmemkv(crate::store::Variant::Inline),
+            aged,
+            rested,
+        };
+        let pasts = [(false, false), (false, true), (true, false), (true, true)];
+        let places = pasts.map(|(aged, rested)| corpus(aged, rested).path(Path::new("data")));
+        assert_eq!(HashSet::from(places).len(), pasts.len());
     }
 
     #[test]

@@ -46,9 +46,19 @@ impl<'a> Subject<'a> {
         scratch: &'a Scratch,
         number: usize,
     ) -> Result<Self> {
-        let corpus = Corpus::of(&cell, store);
+        Self::with_corpus(cell, Corpus::of(&cell, store), dir, scratch, number)
+    }
+
+    /// The same with another corpus than the cell's usual one.
+    pub(crate) fn with_corpus(
+        cell: Cell,
+        corpus: Corpus,
+        dir: &'a Path,
+        scratch: &'a Scratch,
+        number: usize,
+    ) -> Result<Self> {
         if cell.loaded_records() > 0 && !corpus.is_complete(dir) {
-            eprintln!("{}:", store.name());
+            eprintln!("{}:", corpus.store.name());
             prepare(&corpus, dir, None)?;
         }
         let name = number.to_string();

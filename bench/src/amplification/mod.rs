@@ -101,6 +101,7 @@ pub(crate) fn run(arguments: &AmplificationArguments) -> Result<bool> {
         records,
         store: StoreName::Vmemkv(Variant::Inline),
         aged: false,
+        rested: false,
     };
     if !corpus.is_complete(&dir) {
         command::prepare(&corpus, &dir, None)?;

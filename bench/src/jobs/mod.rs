@@ -127,6 +127,7 @@ pub(crate) fn run(arguments: &JobsArguments) -> Result<bool> {
         records: arguments.records,
         store: StoreName::Vmemkv(Variant::Inline),
         aged: false,
+        rested: false,
     };
     if !corpus.is_complete(&dir) {
         command::prepare(&corpus, &dir, None)?;

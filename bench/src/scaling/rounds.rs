@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use crate::corpus::Scratch;
+use crate::corpus::{Corpus, Scratch};
 use crate::output::CellResult;
 use crate::runner::{self, Limit};
 use crate::statistics::median;
@@ -14,6 +14,9 @@ use crate::store::{StoreName, Variant};
 use crate::subject::Subject;
 use crate::turns;
 use crate::workload::{Cell, Flavour, Scenario, Touch, Workload};
+
+/// The store that is measured.
+pub(super) const OURS: StoreName = StoreName::Vmemkv(Variant::Inline);
 
 /// Where and how often all is measured.
 pub(super) struct Rounds<'a> {
@@ -65,11 +68,23 @@ impl Rounds<'_> {
         limit: Option<&Limit>,
         probe: impl Fn() -> Result<f64>,
     ) -> Result<(Vec<Windows>, f64)> {
-        let store = StoreName::Vmemkv(Variant::Inline);
+        self.measure_on(&Corpus::of(&cell, OURS), cell, forms, limit, probe)
+    }
+
+    /// The same with another corpus than the cell's usual one.
+    pub(super) fn measure_on(
+        &self,
+        corpus: &Corpus,
+        cell: Cell,
+        forms: &[Form],
+        limit: Option<&Limit>,
+        probe: impl Fn() -> Result<f64>,
+    ) -> Result<(Vec<Windows>, f64)> {
         let mut subjects = Vec::new();
         for (number, &Form { threads, batch }) in forms.iter().enumerate() {
             let cell = Cell { threads, ..cell };
-            let mut subject = Subject::new(cell, store, self.dir, &self.scratch, number)?;
+            let mut subject =
+                Subject::with_corpus(cell, corpus.clone(), self.dir, &self.scratch, number)?;
             subject.batch(batch);
             if number > 0 {
                 subject.share_corpus();
