@@ -108,7 +108,7 @@ fn recover(
     replay_log(&store, &replay, &mut state, workers, opening)?;
     store.value_log.set_once_from(store.options.write_once_bytes);
     let unsynced = store.value_log.unsynced();
-    let wal = replay.start(&store.options, Box::new(move || unsynced.sync()))?;
+    let wal = replay.start(&store.options, Box::new(move |first| unsynced.sync(first)))?;
     let durable = wal.durable_lsn();
 
     identity.boot += 1;

@@ -79,8 +79,8 @@ impl Unsynced {
         self.any.load(Ordering::Relaxed)
     }
 
-    /// Makes everything durable that was put on the list before. An error is for good.
-    pub(crate) fn sync(&self) -> Result<()> {
+    /// Makes everything durable that was put on the list before; if there is any, it calls `first`. An error is for good.
+    pub(crate) fn sync(&self, first: &dyn Fn() -> Result<()>) -> Result<()> {
         if !self.has_any() {
             return Ok(());
         }
@@ -94,6 +94,7 @@ impl Unsynced {
             return Err(Error::new(ErrorKind::ReadOnly, what));
         }
         let sync = || {
+            first()?;
             for (file, range) in &ranges {
                 file.sync_range(range.start, range.end - range.start)
                     .map_err(|error| Error::sync(file.path(), &error))?;

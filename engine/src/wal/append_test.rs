@@ -234,7 +234,7 @@ fn on_a_full_disk_those_who_write_at_once_gather_in_one_group() {
 
 #[test]
 fn writers_stay_together() {
-    let slow = || {
+    let slow = |_: &dyn Fn() -> _| {
         std::thread::sleep(Duration::from_millis(20));
         Ok(())
     };

@@ -332,9 +332,13 @@ impl Flusher {
 
     /// Makes everything durable that is written, the values that it refers to first.
     fn sync(&mut self) -> Result<()> {
-        (self.shared.sync_values)()?;
+        let ActiveSegment { file, header, .. } = &self.active;
+        let failed = |error| Error::io("sync", file.path(), &error);
+        // The device takes the records while the values are synced. One that is there before its value is torn.
+        let (offset, len) = (header.offset_of(self.synced), self.head - self.synced);
+        (self.shared.sync_values)(&|| file.begin_write_back(offset, len).map_err(failed))?;
         let started = Instant::now();
-        self.active.file.sync().map_err(|e| Error::io("sync", self.active.file.path(), &e))?;
+        file.sync().map_err(failed)?;
         self.shared.counters.synced(started);
         self.synced = self.head;
         self.unsynced_since = None;

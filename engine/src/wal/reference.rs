@@ -13,8 +13,9 @@ use super::decode::{BodyView, RecordView};
 use crate::error::Result;
 use crate::types::{Lsn, ValueAt};
 
-/// Makes every value durable that a published record refers to. An error is for good.
-pub(crate) type SyncValues = Box<dyn Fn() -> Result<()> + Send + Sync>;
+/// Makes every value durable that a published record refers to. If that takes the disk, it first calls what it is
+/// given. An error is for good.
+pub(crate) type SyncValues = Box<dyn Fn(&dyn Fn() -> Result<()>) -> Result<()> + Send + Sync>;
 
 /// A reference in a record.
 #[derive(Clone, Copy, Debug)]
@@ -40,5 +41,5 @@ pub(super) fn references_of(record: &RecordView<'_>, see: &mut dyn FnMut(Referen
 /// Of a log that refers to nothing.
 #[cfg(test)]
 pub(crate) fn no_values() -> SyncValues {
-    Box::new(|| Ok(()))
+    Box::new(|_| Ok(()))
 }

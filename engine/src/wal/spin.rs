@@ -14,8 +14,8 @@ use crate::sync::primitives::thread::{available_parallelism, yield_now};
 
 /// Most writers of a group that spin.
 const MOST_WRITERS: u64 = 2;
-/// Beside a longer sync the wake-ups do not count.
-const LONGEST_SYNC: Duration = Duration::from_micros(300);
+/// Beside a longer sync the wake-ups do not count. That of a group with large values is two, the first of them long.
+const LONGEST_SYNC: Duration = Duration::from_micros(900);
 /// How long the flusher waits for a writer that it has just acknowledged.
 const LINGER: Duration = Duration::from_micros(50);
 /// Longer than the flusher needs a processor, shorter than the scheduler lends one to who has work.
@@ -135,6 +135,7 @@ mod tests {
             who_spins(&spin)
         };
         assert_eq!([after(1, SYNC), after(2, SYNC)], [[true; 2]; 2]);
+        assert_eq!(after(2, 3 * SYNC), [true; 2], "large values");
         assert_eq!(after(3, SYNC), [false; 2]);
         assert_eq!(after(1, Duration::from_millis(5)), [false; 2], "a slow disk");
         assert_eq!(after(1, Duration::ZERO), [false; 2], "no sync");
