@@ -20,14 +20,12 @@ def place(host, shard_id, server):
         host.run(f"vmemkv shard move {shard_id} {server}")
 
 
-def await_given_up(server):
+def await_given_up(host, server):
     """Waits until a server has removed what it has given away: a backup would have that, too."""
 
     def look():
-        # By its log: `node stats` does not list a shard that is sealed.
-        log = (server.pod.folder / "log").read_text(errors="replace")
-        if log.count("a shard is sealed") > log.count("its copy here is dropped"):
-            raise Failed(f"{server.name} still has a shard that it has given away")
+        if any(shard["state"] == "sealed" for shard in host.ask(f"node stats {server}")["shards"]):
+            raise Failed(f"{server} still has a shard that it has given away")
 
     until("the end of what was given away", look)
 
@@ -129,7 +127,7 @@ def lost_data(site):
     left, right = split(site, admin)
     place(admin, left, "server-0:7410")
     place(admin, right, "server-1:7410")
-    await_given_up(servers[1])
+    await_given_up(admin, "server-1:7410")
     admin.run(site.take("Backups", "vmemkv backup create"))
     backup, backup_closed, restore = lines_of(site.take("Backups", "vmemkv node backup"))
     admin.run(backup)

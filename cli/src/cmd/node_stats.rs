@@ -235,15 +235,18 @@ fn shards_text(stats: &v1::GetStatsResponse) -> String {
     let mut grid =
         Grid::new(&["SHARD", "START", "END", "STATE", "#EPOCH", "#KEYS", "#LIVE", "#INDEX"]);
     for shard in &stats.shards {
+        // Of a copy that is not served there is no count.
+        let is_counted = shard.state == "own" || shard.t1_bytes > 0;
+        let counted = |text| if is_counted { text } else { "-".to_owned() };
         grid.row([
             shard.shard_id.to_string(),
             key_text(&shard.start, "(lowest)"),
             key_text(&shard.end, "(unbounded)"),
             shard.state.clone(),
             shard.epoch.to_string(),
-            shard.keys.to_string(),
+            counted(shard.keys.to_string()),
             bytes_text(shard.live_bytes),
-            bytes_text(shard.t1_bytes),
+            counted(bytes_text(shard.t1_bytes)),
         ]);
     }
     grid.to_text("")

@@ -75,13 +75,24 @@ async fn has_moved(pair: &Pair) {
         .await;
 }
 
+/// The shards that a server's statistics list, and their states.
+async fn listed(server: &vmemkv_server::Server) -> Vec<(u64, String)> {
+    let mut admin =
+        v1::node_admin_client::NodeAdminClient::new(crate::harness::channel(server).await);
+    let stats = admin.get_stats(v1::GetStatsRequest::default()).await.unwrap().into_inner();
+    stats.shards.into_iter().map(|shard| (shard.shard_id, shard.state)).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn m01_m05_a_shard_moves_with_all_its_data() {
     let pair = with_data().await;
     let sealed = pair.sealed(1).await;
     assert!(sealed.sealed_revision > 0);
     answers_nothing(&pair).await;
-    // Nor does the target, before the routers have decided.
+    // An operator sees both copies.
+    assert_eq!(listed(&pair.source).await, [(SHARD, "sealed".into()), (2, "own".into())]);
+    assert_eq!(listed(&pair.target).await, [(SHARD, "ready".into())]);
+    // The target answers nothing either, before the routers have decided.
     assert!(read_at(&pair.target, "a", AFTER).await.is_err());
     // Field fault 17: an answer was lost, and the router asks again.
     assert_eq!(pair.seal(1).await.unwrap().phase(), Phase::Sealed);

@@ -3,11 +3,12 @@
 //! Invariant: every field of the messages is named here, without a default for the rest, so that a new
 //! one has to be filled; nothing is made up.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use vmemkv_engine::{CheckpointReport, ShardInfo, State, Stats};
+use vmemkv_engine::{CheckpointReport, InstanceInfo, InstanceState, ShardInfo, State, Stats};
 use vmemkv_proto::{ApiError, v1};
 
 use crate::disk_usage;
@@ -35,16 +36,16 @@ pub(super) async fn get_stats(
 ) -> Result<v1::GetStatsResponse, ApiError> {
     let engine = node.engine()?;
     let job = move || {
-        let shards = if with_shards { engine.shards() } else { Vec::new() };
-        (engine.stats(), shards)
+        let copies = with_shards.then(|| (engine.shards(), engine.instances()));
+        (engine.stats(), copies.unwrap_or_default())
     };
-    let (stats, shards) = node.pool.run(Class::Read, job).await?;
+    let (stats, (shards, instances)) = node.pool.run(Class::Read, job).await?;
     let service = Service {
         uptime: node.uptime(),
         batches: node.metrics.batch_put_frames.load(Ordering::Relaxed),
         table: node.ownership.table(),
     };
-    Ok(to_wire(&stats, &shards, &service))
+    Ok(to_wire(&stats, &shards, &instances, &service))
 }
 
 /// The names of all states.
@@ -60,13 +61,12 @@ pub(crate) fn state_name(state: &State) -> &'static str {
     }]
 }
 
-fn to_wire(stats: &Stats, shards: &[ShardInfo], service: &Service) -> v1::GetStatsResponse {
-    let mut bounds = 0;
-    let fits = |shard: &&ShardInfo| {
-        bounds += shard.range.start.len() + shard.range.end.len();
-        bounds <= BOUND_BYTES_MAX
-    };
-    let listed = shards.iter().take(SHARDS_MAX).take_while(fits);
+fn to_wire(
+    stats: &Stats,
+    shards: &[ShardInfo],
+    instances: &[InstanceInfo],
+    service: &Service,
+) -> v1::GetStatsResponse {
     v1::GetStatsResponse {
         state: state_name(&stats.state).to_owned(),
         state_reason: reason(stats),
@@ -120,7 +120,7 @@ fn to_wire(stats: &Stats, shards: &[ShardInfo], service: &Service) -> v1::GetSta
             compressed_to_bytes: stats.counters.compressed_to_bytes,
         }),
         disk: Some(disk(stats)),
-        shards: listed.map(|shard| shard_to_wire(shard, &service.table)).collect(),
+        shards: listed(shards, instances, &service.table),
     }
 }
 
@@ -235,6 +235,45 @@ fn disk(stats: &Stats) -> v1::DiskStats {
         capacity_bytes: usage.capacity_bytes,
         soft_reserve_bytes: stats.disk.soft_reserve_bytes,
         hard_reserve_bytes: stats.disk.hard_reserve_bytes,
+    }
+}
+
+/// The shards that are served and the copies that are not, in key order, as many as fit an answer.
+fn listed(shards: &[ShardInfo], all: &[InstanceInfo], table: &ShardTable) -> Vec<v1::ShardStats> {
+    let served: HashSet<_> = shards.iter().map(|shard| shard.instance.0).collect();
+    let others = all.iter().filter(|copy| !served.contains(&copy.instance.0)).map(copy_to_wire);
+    let shards = shards.iter().take(SHARDS_MAX).map(|shard| shard_to_wire(shard, table));
+    let mut listed: Vec<_> = shards.chain(others).collect();
+    listed.sort_by(|a, b| a.start.cmp(&b.start));
+    let mut bounds = 0;
+    let fits = |shard: &v1::ShardStats| {
+        bounds += shard.start.len() + shard.end.len();
+        bounds <= BOUND_BYTES_MAX
+    };
+    listed.into_iter().take(SHARDS_MAX).take_while(fits).collect()
+}
+
+/// A copy that is on its way here, or from here.
+fn copy_to_wire(copy: &InstanceInfo) -> v1::ShardStats {
+    let state = match copy.state {
+        // Since the shards were looked at.
+        InstanceState::Own => "own",
+        InstanceState::Import => "import",
+        InstanceState::Ready => "ready",
+        InstanceState::Sealed => "sealed",
+    };
+    v1::ShardStats {
+        shard_id: copy.shard.0,
+        start: copy.range.start.clone().into(),
+        end: copy.range.end.clone().into(),
+        keys: 0,
+        append_entries: 0,
+        instance: copy.instance.0,
+        revision: copy.revision.0,
+        t1_bytes: 0,
+        live_bytes: copy.live_bytes,
+        epoch: copy.epoch,
+        state: state.to_owned(),
     }
 }
 

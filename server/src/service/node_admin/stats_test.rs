@@ -50,7 +50,7 @@ impl Seen {
         });
         let table = Arc::new(ShardTable::new(1, 1, owned.collect()));
         let service = Service { uptime: Duration::from_secs(1), batches: 1, table };
-        let answer = to_wire(&engine.stats(), &shards, &service);
+        let answer = to_wire(&engine.stats(), &shards, &engine.instances(), &service);
         let pool = DescriptorPool::decode(vmemkv_proto::FILE_DESCRIPTOR_SET).unwrap();
         let kind = pool.get_message_by_name("vmemkv.v1.GetStatsResponse").unwrap();
         self.walk("", &DynamicMessage::decode(kind, &*answer.encode_to_vec()).unwrap());
