@@ -27,9 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// A ping waits behind what the socket still has to send, such as a large value on a slow way.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// What one answer that nobody reads may hold.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// Room for a thousand such answers, so that they do not stall the others on their connection.
+/// Room for a thousand answers that nobody reads, so that they do not stall the others on their connection.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// Watches that begin on a connection; later ones and calls get another one. Servers take a thousand streams of a
 /// connection at once, and more wait there without a word.
@@ -183,7 +181,7 @@ impl ChannelPool {
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
             .max_frame_size(HTTP2_FRAME_BYTES)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_stream_window_size(vmemkv_proto::limits::ANSWER_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         // The connect timeout covers the connection alone, not what may hang before it.
         match tokio::time::timeout(CONNECT_TIMEOUT, self.shared.wire.connect(&endpoint)).await {

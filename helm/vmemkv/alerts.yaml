@@ -107,6 +107,7 @@ groups:
           rate(vmemkv_rpc_shed_total{job="vmemkv"}[5m]) > 0
           or rate(vmemkv_rpc_buffer_shed_total{job="vmemkv"}[5m]) > 0
           or rate(vmemkv_router_shed_total{job="vmemkv"}[5m]) > 0
+          or rate(vmemkv_router_buffer_shed_total{job="vmemkv"}[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -62,7 +62,7 @@ router:
     # Storage class. Empty: the cluster's default
     className: ""
   # Requests and limits of each router
-  resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 512Mi}}
+  resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 1Gi}}
   # How long a router may take to end
   terminationGracePeriodSeconds: 45
   # Annotations of the pods

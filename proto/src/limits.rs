@@ -29,6 +29,9 @@ pub const MAX_BATCH_BYTES: usize = 4 << 20;
 /// A streamed answer is sent once it holds this much, bytes.
 pub const ANSWER_TARGET_BYTES: usize = 1 << 20;
 
+/// What a server may send ahead on a stream that one of our clients or routers does not read.
+pub const ANSWER_WINDOW_BYTES: u32 = 1 << 20;
+
 /// One more entry must not take a streamed answer beyond this, bytes: 4 MiB (the default limit of
 /// gRPC clients) less room for framing. An answer of one larger entry is allowed.
 pub const ANSWER_MAX_BYTES: usize = (4 << 20) - (64 << 10);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vmemkv_proto::limits::{MAX_KEY_BYTES, MAX_MESSAGE_BYTES};
-use vmemkv_secure::{AuthSettings, TlsSettings};
+use vmemkv_secure::{AuthSettings, Buffers, TlsSettings};
 
 use crate::error::{Error, Result};
 use crate::keeper::Beginning;
@@ -93,6 +93,9 @@ pub struct Config {
     /// Most calls under way at the gRPC port; beyond it they get RESOURCE_EXHAUSTED. Single calls, streams of batches,
     /// watches with scans, and calls of operators and servers each count for themselves.
     pub max_concurrent_calls: usize,
+    /// Most memory for requests that are being passed on and for answers that their callers have not read, in bytes; a
+    /// connection beyond its share gets RESOURCE_EXHAUSTED. Not set: a 16th of the memory limit, and at least 512 MiB.
+    pub buffer_bytes: Option<u64>,
 }
 
 impl Default for Config {
@@ -124,15 +127,26 @@ impl Default for Config {
             reflection: true,
             health: true,
             max_concurrent_calls: MAX_CALLS,
+            buffer_bytes: None,
         }
     }
 }
 
 impl Config {
+    /// Those that `buffer_bytes` bounds, in a process that may take so much memory.
+    pub(crate) fn buffers(&self, memory_bytes: Option<u64>) -> Buffers {
+        // With less, the streams of one Rust client have no room for the largest values: a router holds more of each.
+        let by_memory = Buffers::default_bytes(memory_bytes).max(2 * Buffers::LEAST_BYTES);
+        Buffers::new("router.buffer_bytes", self.buffer_bytes.unwrap_or(by_memory))
+    }
+
     /// Refuses settings that cannot work together.
     pub fn check(&self) -> Result<()> {
         if self.max_concurrent_calls == 0 {
             return Err(Error::config("max_concurrent_calls", "must be at least 1"));
+        }
+        if self.buffer_bytes.is_some_and(|bytes| bytes < Buffers::LEAST_BYTES) {
+            return Err(Error::config("buffer_bytes", "must be at least 256 MiB"));
         }
         if self.routers.len() > MAX_ROUTERS {
             let reason = format!("{} are more than {MAX_ROUTERS}", self.routers.len());

@@ -14,6 +14,7 @@ use axum::routing::get;
 use tokio::sync::watch;
 use vmemkv_proto::readiness::{self, Check};
 use vmemkv_proto::v1;
+use vmemkv_secure::Buffers;
 
 use crate::page::Page;
 use crate::raft::RaftNode;
@@ -27,6 +28,7 @@ pub(crate) struct HttpState {
     pub(crate) view: StatusView,
     pub(crate) page: Page,
     pub(crate) counts: Arc<MethodCounts>,
+    pub(crate) buffers: Arc<Buffers>,
     /// The gRPC port is served.
     pub(crate) serving: watch::Receiver<bool>,
 }
@@ -70,6 +72,9 @@ async fn metrics(State(state): State<HttpState>) -> impl IntoResponse {
     let mut text = metrics_text(&state.view.cluster());
     state.counts.write_prometheus(&mut text);
     state.counts.log.write_prometheus("vmemkv_router_slow_total", &mut text);
+    for (name, kind, value) in state.buffers.figures() {
+        let _ = writeln!(text, "# TYPE vmemkv_router_{name} {kind}\nvmemkv_router_{name} {value}");
+    }
     if let Some(left) = state.raft.wire().certificate_seconds_left() {
         let name = "vmemkv_router_certificate_seconds_left";
         let _ = writeln!(

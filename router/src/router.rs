@@ -21,7 +21,7 @@ use vmemkv_proto::internal::v1::raft_server::RaftServer;
 use vmemkv_proto::v1::admin_server::{self, AdminServer};
 use vmemkv_proto::v1::kv_server::{self, KvServer};
 use vmemkv_proto::v1::router_server::{self, RouterServer};
-use vmemkv_secure::{Door, JudgedKv, Wire};
+use vmemkv_secure::{Buffers, Door, JudgedKv, Wire};
 use vmemkv_trace::SetLogFilter;
 
 use crate::clock::SystemClock;
@@ -122,6 +122,8 @@ impl Prepared {
 pub struct StartOptions {
     /// Serves `Admin.SetRouterLogLevel`; none: UNIMPLEMENTED.
     pub set_log_filter: Option<SetLogFilter>,
+    /// What the process may take, for the default of `buffer_bytes`; none: not known.
+    pub memory_limit_bytes: Option<u64>,
 }
 
 /// A running router.
@@ -138,6 +140,7 @@ pub struct Router {
     view: StatusView,
     page: Page,
     counts: Arc<MethodCounts>,
+    buffers: Arc<Buffers>,
     proxy: Arc<Proxy>,
     set_log_filter: Option<SetLogFilter>,
     health: HealthReporter,
@@ -161,9 +164,11 @@ impl Router {
             .map_err(|error| Error::config("tls", error.to_string()))?
             .with_auth(&config.auth)
             .map_err(|error| Error::config("auth", error.to_string()))?;
+        let buffers = Arc::new(config.buffers(options.memory_limit_bytes));
         let port = Port::bind("gRPC", config.listen)?
             .speaks(&wire, Door::Clients)
-            .takes(config.max_concurrent_calls);
+            .takes(config.max_concurrent_calls)
+            .holds(&buffers);
         let http_port = Port::bind("HTTP", config.http_listen)?.speaks(&wire, Door::Http);
         let raft_port = Port::bind("Raft", config.raft_listen)?.speaks(&wire, Door::Peers);
         let addresses = Addresses {
@@ -209,6 +214,7 @@ impl Router {
             operations,
             tasks: JoinSet::new(),
             counts: Arc::new(MethodCounts::new(config.slow_request_ms)),
+            buffers,
             proxy: Arc::new(Proxy::new(map, wire)),
             set_log_filter: options.set_log_filter,
             health: HealthReporter::new(),
@@ -324,6 +330,7 @@ impl Router {
             view: self.view.clone(),
             page: self.page.clone(),
             counts: Arc::clone(&self.counts),
+            buffers: Arc::clone(&self.buffers),
             serving: self.serving.subscribe(),
         };
         self.sides.push(Served::http(http_port, http::router(state))?);

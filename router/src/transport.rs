@@ -16,7 +16,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use vmemkv_proto::limits::{HTTP2_FRAME_BYTES, MAX_MESSAGE_BYTES};
-use vmemkv_secure::{CallPlaces, Door, Guard, HttpListener, Wire};
+use vmemkv_secure::{Buffers, CallPlaces, Door, Guard, HttpListener, Wire};
 use vmemkv_trace::TraceLayer;
 
 use crate::error::{Error, Result};
@@ -51,6 +51,7 @@ pub(crate) struct Port {
     wire: Wire,
     door: Door,
     calls: usize,
+    buffers: Option<Arc<Buffers>>,
 }
 
 impl Port {
@@ -62,7 +63,7 @@ impl Port {
             socket.bind(address)?;
             let address = socket.local_addr()?;
             let (wire, door) = (Wire::default(), Door::Clients);
-            Ok(Self { what, address, socket, wire, door, calls: MAX_CALLS })
+            Ok(Self { what, address, socket, wire, door, calls: MAX_CALLS, buffers: None })
         };
         bind().map_err(|source| Error::Listen { what, address, source })
     }
@@ -75,6 +76,11 @@ impl Port {
     /// How many calls of each kind it takes at a time.
     pub(crate) fn takes(self, calls: usize) -> Self {
         Self { calls, ..self }
+    }
+
+    /// What its calls for data are counted in.
+    pub(crate) fn holds(self, buffers: &Arc<Buffers>) -> Self {
+        Self { buffers: Some(Arc::clone(buffers)), ..self }
     }
 
     /// Where it is bound.
@@ -110,7 +116,7 @@ impl Served {
         counts: Arc<MethodCounts>,
     ) -> Result<Self> {
         let (what, places) = (port.what, CallPlaces::new(port.calls));
-        let (wire, door) = (port.wire.clone(), port.door);
+        let (wire, door, buffers) = (port.wire.clone(), port.door, port.buffers.clone());
         let judge = wire.judge();
         let incoming = TcpIncoming::from(port.listen()?)
             .with_nodelay(Some(true))
@@ -133,7 +139,7 @@ impl Served {
             .http2_keepalive_timeout(Some(KEEPALIVE))
             .max_connection_age(age)
             .layer(counts.log.clone())
-            .layer(CountLayer { counts, places })
+            .layer(CountLayer { counts, places, buffers })
             .layer(Guard)
             .layer(judge)
             .layer(TraceLayer::new("vmemkv-router"));

@@ -209,7 +209,8 @@ async fn the_log_filter_is_set_by_whoever_started_the_router() {
         "" => Err("is empty".to_owned()),
         filter => Ok(std::mem::replace(&mut *current.lock().unwrap(), filter.to_owned())),
     };
-    let options = StartOptions { set_log_filter: Some(std::sync::Arc::new(set)) };
+    let options =
+        StartOptions { set_log_filter: Some(std::sync::Arc::new(set)), ..StartOptions::default() };
     let router = Router::prepare_with(config(dir.path()), options).await.unwrap();
     let router = router.serve().await.unwrap();
     let address = format!("http://{}", router.addresses().grpc);

@@ -11,6 +11,7 @@ mod access;
 mod auth;
 #[cfg(feature = "authority")]
 pub mod authority;
+mod buffers;
 mod call_places;
 mod channel;
 mod connection;
@@ -50,6 +51,7 @@ mod wire;
 pub use access::Access;
 #[cfg(feature = "tokens")]
 pub use auth::{AuthError, AuthSettings, new_token, sha256_of};
+pub use buffers::{Buffers, Held, Holding};
 pub use call_places::{CallPlace, CallPlaces};
 pub use channel::Channel;
 pub use connection::Connection;

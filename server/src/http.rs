@@ -89,7 +89,7 @@ async fn metrics(Shared(node): Shared<Arc<Node>>) -> String {
     };
     gauge("rpc_throttled_total", "counter", vmemkv_secure::Pace::throttled());
     for (name, kind, value) in node.buffers.figures() {
-        gauge(name, kind, value);
+        gauge(&format!("rpc_{name}"), kind, value);
     }
     gauge("cold_read_limit", "gauge", node.pool.cold_limit.limit() as u64);
     gauge("ready", "gauge", u64::from(not_ready(&node).is_none()));

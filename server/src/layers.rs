@@ -6,7 +6,6 @@
 
 mod body;
 mod deadline;
-mod request;
 
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
@@ -24,8 +23,6 @@ use vmemkv_secure::{CallPlace, CallPlaces, Caller};
 pub(crate) use deadline::Deadline;
 
 use self::body::{CallGuard, CountedBody};
-use self::request::HeldRequest;
-use crate::buffers::Holding;
 use crate::io_pool;
 use crate::metrics::Metrics;
 use crate::node::Node;
@@ -90,10 +87,8 @@ where
         }
         if path.starts_with("/vmemkv.v1.Kv/") {
             node.pool.cold_limit.note_request(&load);
-            let holding = Holding::new(&node.buffers, load);
-            request.extensions_mut().insert(holding.clone());
-            guard.holding = Some(holding.clone());
-            request = request.map(|body| Body::new(HeldRequest { body, holding }));
+            let (held, holding) = node.buffers.begin(request);
+            (request, guard.holding) = (held, Some(holding));
         }
         let deadline = Deadline::of(request.headers());
         request.extensions_mut().insert(deadline);

@@ -8,7 +8,6 @@
 //! `server.engine.durability` asks; no request reaches the engine
 //! unless the node owns its keys and holds a lease; gRPC types stop here, the engine knows none.
 
-mod buffers;
 mod clock;
 mod config;
 mod disk_usage;

@@ -13,10 +13,9 @@ use tokio_util::sync::CancellationToken;
 use vmemkv_engine::{Engine, Lsn};
 use vmemkv_proto::internal::v1::SplitCandidate;
 use vmemkv_proto::{ApiError, method_paths};
-use vmemkv_secure::{Caller, Wire};
+use vmemkv_secure::{Buffers, Caller, Wire};
 use vmemkv_trace::{CallLog, SetLogFilter};
 
-use crate::buffers::Buffers;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::engine_error::{self, Effect};
@@ -82,7 +81,7 @@ impl Node {
         let rates = Rates::new(&config.limits.prefixes);
         let slow_ms = config.limits.slow_request_ms;
         Self {
-            buffers: Arc::new(Buffers::new(config.limits.buffer_bytes)),
+            buffers: Arc::new(config.limits.buffers()),
             config,
             address,
             http_address,

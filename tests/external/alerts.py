@@ -40,6 +40,7 @@ WELL = {
     "vmemkv_rpc_shed_total": "7+0x60",
     "vmemkv_rpc_buffer_shed_total": "2+0x60",
     "vmemkv_router_shed_total": "5+0x60",
+    "vmemkv_router_buffer_shed_total": "3+0x60",
 }
 # What is different when something is wrong, and should raise this alert only.
 WRONG = {

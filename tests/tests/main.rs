@@ -18,6 +18,7 @@ mod logs;
 mod moves;
 mod recover;
 mod repair;
+mod router_buffers;
 mod routers;
 mod scans;
 mod server_restart;

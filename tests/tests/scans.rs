@@ -17,7 +17,7 @@ const VMEMKV: &str = env!("CARGO_BIN_EXE_vmemkv-under-test");
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Writes so many values of so many bytes; the keys, in order.
-async fn fill(client: &Client, count: usize, bytes: usize) -> Result<Vec<Bytes>> {
+pub(crate) async fn fill(client: &Client, count: usize, bytes: usize) -> Result<Vec<Bytes>> {
     let keys: Vec<Bytes> = (0..count).map(|number| format!("k{number:05}").into()).collect();
     let value = Bytes::from(vec![7; bytes]);
     let puts = keys.iter().map(|key| Operation::put(key.clone(), value.clone()));
@@ -28,7 +28,7 @@ async fn fill(client: &Client, count: usize, bytes: usize) -> Result<Vec<Bytes>>
 }
 
 /// What a process holds in memory of its own, without the files that it reads.
-fn own_memory(pid: u32) -> Result<u64> {
+pub(crate) fn own_memory(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
     let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).context(status.clone())?;

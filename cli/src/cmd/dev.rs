@@ -190,7 +190,10 @@ struct Service {
 /// Starts both, the router's gRPC port last.
 async fn start(settings: Settings, output: Output) -> Result<Service> {
     warn_if_open(&settings.server);
-    let options = vmemkv_router::StartOptions { set_log_filter: Some(logging::setter()) };
+    let options = vmemkv_router::StartOptions {
+        set_log_filter: Some(logging::setter()),
+        memory_limit_bytes: vmemkv_engine::memory_limit_bytes(),
+    };
     let prepared = Router::prepare_with(settings.router, options).await.map_err(|error| {
         router::failure(&error)
             .with_hint_if(

@@ -174,7 +174,10 @@ pub async fn run(args: &RouterArgs, context: &Context) -> Result {
 }
 
 async fn start(config: vmemkv_router::Config) -> vmemkv_router::Result<Router> {
-    let options = StartOptions { set_log_filter: Some(logging::setter()) };
+    let options = StartOptions {
+        set_log_filter: Some(logging::setter()),
+        memory_limit_bytes: vmemkv_engine::memory_limit_bytes(),
+    };
     Router::prepare_with(config, options).await?.serve().await
 }
 

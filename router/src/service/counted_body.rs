@@ -14,7 +14,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
-use vmemkv_secure::CallPlace;
+use vmemkv_secure::{CallPlace, Holding};
 
 use super::method_counts::Count;
 
@@ -25,6 +25,8 @@ pub(crate) struct CountedCall {
     failed: bool,
     /// Kept until the answer has been sent or dropped.
     pub(crate) place: Option<CallPlace>,
+    /// Of a call for data: what it holds of the router's buffers.
+    pub(crate) holding: Option<Holding>,
 }
 
 impl CountedCall {
@@ -32,7 +34,7 @@ impl CountedCall {
     pub(crate) fn begin(count: Arc<Count>) -> Self {
         // Relaxed, as all counts: they order nothing.
         count.calls.fetch_add(1, Ordering::Relaxed);
-        Self { count, began: Instant::now(), failed: false, place: None }
+        Self { count, began: Instant::now(), failed: false, place: None, holding: None }
     }
 
     /// It ends in an error.
@@ -86,7 +88,8 @@ impl HttpBody for CountedBody {
             Some(Err(_)) => self.call.fail(),
             None => {}
         }
-        Poll::Ready(frame)
+        let Some(holding) = &self.call.holding else { return Poll::Ready(frame) };
+        Poll::Ready(frame.map(|frame| Ok(frame?.map_data(|piece| holding.until_sent(piece)))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,5 +1,5 @@
 //! Counts of calls, errors and time per gRPC method, around every service of a port; calls that find no place are
-//! shed there, and a panic in a call ends there.
+//! shed there, calls for data begin to count among the buffers, and a panic in a call ends there.
 //!
 //! Invariants: what is counted by name is fixed when the process starts, whatever paths callers make up; a
 //! call that panics is answered with INTERNAL, and its connection lives on.
@@ -17,7 +17,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 use vmemkv_proto::{method_paths, v1};
-use vmemkv_secure::{CallPlaces, Caller, Pace};
+use vmemkv_secure::{Buffers, CallPlaces, Caller, Pace};
 use vmemkv_trace::CallLog;
 
 use super::counted_body::CountedCall;
@@ -126,6 +126,8 @@ impl MethodCounts {
 pub(crate) struct CountLayer {
     pub(crate) counts: Arc<MethodCounts>,
     pub(crate) places: CallPlaces,
+    /// Of a port that serves data.
+    pub(crate) buffers: Option<Arc<Buffers>>,
 }
 
 impl<S> Layer<S> for CountLayer {
@@ -143,9 +145,9 @@ pub(crate) struct Counted<S> {
     layer: CountLayer,
 }
 
-impl<S, B> Service<Request<B>> for Counted<S>
+impl<S> Service<Request<Body>> for Counted<S>
 where
-    S: Service<Request<B>, Response = Response<Body>>,
+    S: Service<Request<Body>, Response = Response<Body>>,
     S::Future: Send + 'static,
     S::Error: Send + 'static,
 {
@@ -157,8 +159,8 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let CountLayer { counts, places } = &self.layer;
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let CountLayer { counts, places, buffers } = &self.layer;
         let path = request.uri().path().to_owned();
         let mut counted = CountedCall::begin(Arc::clone(counts.of(&path)));
         match places.take(&path) {
@@ -168,6 +170,10 @@ where
                 let refusal = counted.answer(error.to_status().into_http());
                 return Box::pin(std::future::ready(Ok(refusal)));
             }
+        }
+        if let Some(buffers) = buffers.as_ref().filter(|_| path.starts_with("/vmemkv.v1.Kv/")) {
+            let (held, holding) = buffers.begin(request);
+            (request, counted.holding) = (held, Some(holding));
         }
         let call = AssertUnwindSafe(self.inner.call(request)).catch_unwind();
         Box::pin(async move {
@@ -202,7 +208,7 @@ mod tests {
     const LATE: Duration = Duration::from_millis(10);
 
     async fn call(counts: &Arc<MethodCounts>, path: &str) -> Option<Code> {
-        let service = service_fn(|request: Request<()>| async move {
+        let service = service_fn(|request: Request<Body>| async move {
             let answer = match request.uri().path() {
                 "/vmemkv.v1.Kv/Get" => Response::new(Body::default()),
                 "/vmemkv.v1.Kv/Put" => Status::unavailable("").into_http(),
@@ -212,8 +218,9 @@ mod tests {
             Ok::<_, std::convert::Infallible>(answer)
         });
         let counted =
-            CountLayer { counts: Arc::clone(counts), places: CallPlaces::new(1) }.layer(service);
-        let request = Request::builder().uri(path).body(()).unwrap();
+            CountLayer { counts: Arc::clone(counts), places: CallPlaces::new(1), buffers: None }
+                .layer(service);
+        let request = Request::builder().uri(path).body(Body::default()).unwrap();
         let response = counted.oneshot(request).await.unwrap();
         let code = Status::from_header_map(response.headers()).map(|status| status.code());
         let mut body = response.into_body();

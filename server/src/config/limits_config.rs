@@ -4,8 +4,8 @@
 //! the API itself (key, value, message, frame) are fixed and not here.
 
 use serde::{Deserialize, Serialize};
+use vmemkv_secure::Buffers;
 
-use crate::buffers;
 use crate::error::{Error, Result};
 use crate::rates::PrefixRate;
 
@@ -66,13 +66,19 @@ impl Default for LimitsConfig {
 }
 
 impl LimitsConfig {
+    /// Those that `buffer_bytes` bounds.
+    pub(crate) fn buffers(&self) -> Buffers {
+        let by_memory = || Buffers::default_bytes(vmemkv_engine::memory_limit_bytes());
+        Buffers::new("server.limits.buffer_bytes", self.buffer_bytes.unwrap_or_else(by_memory))
+    }
+
     /// Checks the limits; the error names the one at fault.
     pub fn validate(&self) -> Result<()> {
         let wrong = |what: &str| Err(Error::Config(format!("limits.{what}")));
         if self.max_concurrent_calls == 0 {
             return wrong("max_concurrent_calls: must be at least 1");
         }
-        if self.buffer_bytes.is_some_and(|bytes| bytes < buffers::LEAST_BYTES) {
+        if self.buffer_bytes.is_some_and(|bytes| bytes < Buffers::LEAST_BYTES) {
             return wrong("buffer_bytes: must be at least 256 MiB");
         }
         for (at, PrefixRate { prefix, .. }) in self.prefixes.iter().enumerate() {

@@ -14,9 +14,8 @@ use http::{HeaderMap, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
-use vmemkv_secure::{CallPlace, Load};
+use vmemkv_secure::{CallPlace, Holding, Load};
 
-use crate::buffers::Holding;
 use crate::metrics::{MethodStats, Metrics};
 use crate::node::Node;
 

@@ -38,13 +38,12 @@ use vmemkv_proto::check::{check_request_id, invalid, unimplemented};
 use vmemkv_proto::v1::kv_server::{Kv, KvServer};
 use vmemkv_proto::v1::routing_error::Kind;
 use vmemkv_proto::{ApiError, v1};
-use vmemkv_secure::JudgedKv;
+use vmemkv_secure::{Holding, JudgedKv};
 
 use self::caller::Caller;
 pub use self::get_answer::BATCH_GET_MESSAGE_BYTES;
 use self::pipeline::Ordered;
 use super::TRANSPORT_MESSAGE_BYTES;
-use crate::buffers::Holding;
 use crate::metrics::Metrics;
 use crate::node::Node;
 
@@ -115,7 +114,7 @@ impl Kv for KvService {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let holding = Holding::of(&self.node.buffers, request.extensions());
+        let holding = Holding::of(request.extensions());
         let answer = point::get(&self.node, holding.connection(), request.into_inner()).await;
         self.answer(held(&holding, answer, |answer| &answer.value))
     }
@@ -124,7 +123,7 @@ impl Kv for KvService {
         &self,
         request: Request<v1::PutRequest>,
     ) -> Result<Response<v1::PutResponse>, Status> {
-        let holding = Holding::of(&self.node.buffers, request.extensions());
+        let holding = Holding::of(request.extensions());
         let answer = point::put(&self.node, request.into_inner()).await;
         self.answer(held(&holding, answer, |answer| &answer.current))
     }
@@ -133,7 +132,7 @@ impl Kv for KvService {
         &self,
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
-        let holding = Holding::of(&self.node.buffers, request.extensions());
+        let holding = Holding::of(request.extensions());
         let answer = point::delete(&self.node, request.into_inner()).await;
         self.answer(held(&holding, answer, |answer| &answer.current))
     }

@@ -10,32 +10,35 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::StreamExt as _;
 use tokio::sync::Semaphore;
-use tokio::sync::mpsc::{Sender, channel};
+use tokio::sync::mpsc::channel;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::{Request, Status, Streaming};
 use vmemkv_client::{Deadline, Dispatcher};
 use vmemkv_proto::check::invalid;
 use vmemkv_proto::convert::Scan;
 use vmemkv_proto::{ApiError, v1};
-use vmemkv_secure::{Access, Role};
+use vmemkv_secure::{Access, Holding, Role};
 use vmemkv_trace::Timed;
 
 use super::STEP;
+use super::outlet::{Outlet, pass};
+use super::time_left::time_left;
 
 /// Scans of one stream under way at once.
 const SCANS_IN_FLIGHT: u32 = 16;
 /// Messages that wait for the transport, of all scans together.
 const MESSAGES_WAITING: usize = 2;
 
-type Out = Sender<Result<v1::BatchScanResponse, Status>>;
+type Out = Outlet<v1::BatchScanResponse>;
 
 /// Runs the scans of a stream.
 pub(super) fn serve(
     dispatcher: Dispatcher,
-    mut requests: Streaming<v1::BatchScanRequest>,
-    deadline: Deadline,
-    access: Access,
+    request: Request<Streaming<v1::BatchScanRequest>>,
 ) -> ReceiverStream<Result<v1::BatchScanResponse, Status>> {
+    let (deadline, access) = (time_left(&request), Access::of(&request));
+    let holding = Holding::of(request.extensions());
+    let mut requests = request.into_inner();
     let (out, answers) = channel(MESSAGES_WAITING);
     vmemkv_trace::spawn(async move {
         let places = Arc::new(Semaphore::new(SCANS_IN_FLIGHT as usize));
@@ -49,6 +52,7 @@ pub(super) fn serve(
             };
             match next {
                 Ok(Some(request)) => {
+                    drop(holding.take_request());
                     let id = request.id;
                     let (begin, scan) = checked(&access, request);
                     let scan = match scan {
@@ -59,11 +63,11 @@ pub(super) fn serve(
                         }
                     };
                     let (dispatcher, out) = (dispatcher.clone(), out.clone());
-                    let access = access.clone();
+                    let (access, holding) = (access.clone(), holding.clone());
                     vmemkv_trace::spawn(async move {
                         let paced = async {
                             access.pace(1).await;
-                            run(&dispatcher, id, begin, scan, deadline, &out).await;
+                            run(&dispatcher, id, begin, scan, deadline, &holding, &out).await;
                         };
                         tokio::select! {
                             () = paced => {}
@@ -106,24 +110,32 @@ async fn run(
     begin: Bytes,
     scan: v1::ScanRequest,
     deadline: Deadline,
+    holding: &Holding,
     out: &Out,
 ) {
     // Until something is delivered, the scan has come as far as its beginning.
     let mut covered = begin;
     let mut timed = Timed::frame(1);
     let mut chunks = dispatcher.scan(scan, deadline, STEP);
-    while let Some(chunk) = chunks.next().await {
+    let error = loop {
+        let Some(chunk) = chunks.next().await else { return };
         timed.answered();
         let v1::ScanResponse { entries, covered_to, done } = match chunk {
             Ok(chunk) => chunk,
-            Err(error) => return send_error(out, id, covered, error.to_wire()).await,
+            Err(error) => break error.to_wire(),
         };
-        covered.clone_from(&covered_to);
+        // A copy: the original shares the memory of its whole message.
+        let reached = Bytes::copy_from_slice(&covered_to);
         let answer = v1::BatchScanResponse { id, entries, covered_to, done, error: None };
-        if out.send(Ok(answer)).await.is_err() || done {
-            return;
+        match pass(holding, out, answer).await {
+            Ok(()) if done => return,
+            Ok(()) => covered = reached,
+            Err(refused) => break refused.to_wire(),
         }
-    }
+    };
+    // First: the caller may never take the error.
+    drop(chunks);
+    send_error(out, id, covered, error).await;
 }
 
 async fn send_error(out: &Out, id: u64, covered_to: Bytes, error: v1::Error) {

@@ -1,23 +1,26 @@
 //! Streams of batch frames: several under way, answered in the order in which they came.
 //!
-//! Invariants: at most [`FRAMES_IN_FLIGHT`] frames are under way per stream, further ones wait in the
-//! transport; each holds at most one answer that was not taken; writes on one key are done in the
+//! Invariants: at most [`FRAMES_IN_FLIGHT`] frames are under way per stream, and two on a connection that holds much; further
+//! ones wait in the transport; each counts among the buffers until it is done, and so do the answers of reads; writes on one key are done in the
 //! order of their frames; nothing is held, or sent again, for a caller that has gone. A frame that is
 //! wrong as a whole is the last one that is read, as on a server: those before it are finished and
 //! answered, then the refusal ends the stream.
 
 use futures::stream::{StreamExt as _, unfold};
+use prost::Message as _;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tonic::{Status, Streaming};
+use tonic::{Request, Status, Streaming};
 use vmemkv_client::dispatch::{BatchGetAnswers, BatchPutAnswers, GateGuard, KeyGate};
 use vmemkv_client::{Deadline, Dispatcher, ErrorKind};
 use vmemkv_proto::check::{check_batch_get, check_batch_put};
 use vmemkv_proto::{ApiError, v1};
-use vmemkv_secure::Access;
+use vmemkv_secure::{Access, Held, Holding};
 use vmemkv_trace::Timed;
 
 use super::forbidden::Forbidden;
+use super::outlet::{Outlet, room, send_last, unless_gone};
 use super::stop::{Stop, stopping};
+use super::time_left::time_left;
 use super::{Answers, STEP};
 
 /// Frames of one stream under way at once.
@@ -30,25 +33,29 @@ type FrameAnswers<T> = Receiver<Result<T, Status>>;
 pub(super) fn gets(
     dispatcher: Dispatcher,
     stop: Stop,
-    frames: Streaming<v1::BatchGetRequest>,
-    deadline: Deadline,
-    access: Access,
+    request: Request<Streaming<v1::BatchGetRequest>>,
 ) -> Answers<v1::BatchGetResponse> {
+    let (deadline, access) = (time_left(&request), Access::of(&request));
+    let (holding, frames) = (Holding::of(request.extensions()), request.into_inner());
     let (order, answers) = channel(FRAMES_IN_FLIGHT);
     vmemkv_trace::spawn(async move {
-        let mut frames = Frames { frames, stop, deadline, order, check: check_batch_get };
-        while let Some((mut frame, out)) = frames.next().await {
+        let mut frames = Frames { frames, stop, deadline, holding, order, check: check_batch_get };
+        while let Some((mut frame, held, out)) = frames.next().await {
             if !frames.pace(&access, frame.keys.len(), &out).await {
                 return;
             }
             let forbidden = Forbidden::gets(&access, &mut frame);
-            let dispatcher = dispatcher.clone();
+            let (dispatcher, holding) = (dispatcher.clone(), frames.holding.clone());
             vmemkv_trace::spawn(async move {
-                let timed = Timed::frame(frame.keys.len());
-                match unless_gone(&out, dispatcher.batch_get(frame, deadline, STEP)).await {
-                    Some(Ok(answers)) => send_gets(answers, out, forbidden, timed).await,
-                    Some(Err(error)) => send_last(out, error.into()).await,
-                    None => {}
+                let (_held, keys) = (held, frame.keys.len());
+                let timed = Timed::frame(keys);
+                let sent = async {
+                    let answers = dispatcher.batch_get(frame, deadline, STEP).await?;
+                    send_gets(answers, keys, &holding, &out, forbidden, timed).await
+                };
+                // The servers are let go of first: the caller may never take the error.
+                if let Some(Err(status)) = unless_gone(&out, sent).await {
+                    send_last(out, status).await;
                 }
             });
         }
@@ -60,15 +67,15 @@ pub(super) fn gets(
 pub(super) fn puts(
     dispatcher: Dispatcher,
     stop: Stop,
-    frames: Streaming<v1::BatchPutRequest>,
-    deadline: Deadline,
-    access: Access,
+    request: Request<Streaming<v1::BatchPutRequest>>,
 ) -> Answers<v1::BatchPutResponse> {
+    let (deadline, access) = (time_left(&request), Access::of(&request));
+    let (holding, frames) = (Holding::of(request.extensions()), request.into_inner());
     let (order, answers) = channel(FRAMES_IN_FLIGHT);
     vmemkv_trace::spawn(async move {
         let gate = KeyGate::default();
-        let mut frames = Frames { frames, stop, deadline, order, check: check_batch_put };
-        while let Some((mut frame, out)) = frames.next().await {
+        let mut frames = Frames { frames, stop, deadline, holding, order, check: check_batch_put };
+        while let Some((mut frame, held, out)) = frames.next().await {
             if !frames.pace(&access, frame.operations.len(), &out).await {
                 return;
             }
@@ -80,7 +87,7 @@ pub(super) fn puts(
             };
             let dispatcher = dispatcher.clone();
             vmemkv_trace::spawn(async move {
-                let timed = Timed::frame(frame.operations.len());
+                let (_held, timed) = (held, Timed::frame(frame.operations.len()));
                 match unless_gone(&out, dispatcher.batch_put(frame, deadline, STEP)).await {
                     Some(Ok(answers)) => send_puts(answers, out, entered, forbidden, timed).await,
                     Some(Err(error)) => send_last(out, error.into()).await,
@@ -97,6 +104,7 @@ struct Frames<F, A> {
     frames: Streaming<F>,
     stop: Stop,
     deadline: Deadline,
+    holding: Holding,
     order: Sender<FrameAnswers<A>>,
     /// Refuses a frame as a whole; none is read after it. Not by the servers' answers: by then frames behind
     /// it would be under way.
@@ -105,10 +113,11 @@ struct Frames<F, A> {
 
 impl<F, A> Frames<F, A> {
     /// The next frame; none: the stream ends, or nobody listens.
-    async fn next(&mut self) -> Option<(F, Sender<Result<A, Status>>)> {
+    async fn next(&mut self) -> Option<(F, Held, Outlet<A>)> {
         // A place first: frames beyond the bound wait in the transport.
+        let free = if self.holding.is_tight() { FRAMES_IN_FLIGHT } else { 1 };
         let place = tokio::select! {
-            place = self.order.reserve() => place.ok()?,
+            places = self.order.reserve_many(free) => places.ok()?.next()?,
             () = self.deadline.passed_by() => return self.end(late()).await,
         };
         let next = tokio::select! {
@@ -122,7 +131,7 @@ impl<F, A> Frames<F, A> {
             Some(Ok(Some(frame))) => match (self.check)(&frame) {
                 Ok(()) => {
                     place.send(answers);
-                    return Some((frame, out));
+                    return Some((frame, self.holding.take_request(), out));
                 }
                 Err(refused) => refused.to_status(),
             },
@@ -137,12 +146,7 @@ impl<F, A> Frames<F, A> {
     }
 
     /// Waits until the caller may do so many operations; false: the stream has ended meanwhile.
-    async fn pace(
-        &self,
-        access: &Access,
-        operations: usize,
-        out: &Sender<Result<A, Status>>,
-    ) -> bool {
+    async fn pace(&self, access: &Access, operations: usize, out: &Outlet<A>) -> bool {
         let end = tokio::select! {
             biased;
             () = self.order.closed() => return false,
@@ -157,7 +161,7 @@ impl<F, A> Frames<F, A> {
         false
     }
 
-    async fn end(&self, status: Status) -> Option<(F, Sender<Result<A, Status>>)> {
+    async fn end(&self, status: Status) -> Option<(F, Held, Outlet<A>)> {
         let (out, answers) = channel(1);
         let _ = out.try_send(Err(status));
         let _ = self.order.send(answers).await;
@@ -170,30 +174,28 @@ fn late() -> Status {
     ApiError::new(ErrorKind::DeadlineExceeded, "the deadline of the stream has passed").to_status()
 }
 
-/// What work for a frame gives, unless nobody listens any more: then it ends.
-async fn unless_gone<A, T>(
-    out: &Sender<Result<A, Status>>,
-    work: impl Future<Output = T>,
-) -> Option<T> {
-    tokio::select! {
-        done = work => Some(done),
-        () = out.closed() => None,
-    }
-}
-
+/// Takes an answer from the servers only when there is room for it: most frames wait for those before them.
 async fn send_gets(
     mut answers: BatchGetAnswers,
-    out: Sender<Result<v1::BatchGetResponse, Status>>,
+    mut keys_left: usize,
+    holding: &Holding,
+    out: &Outlet<v1::BatchGetResponse>,
     mut forbidden: Forbidden,
     mut timed: Timed,
-) {
-    while let Some(Some(mut answer)) = unless_gone(&out, answers.next()).await {
+) -> Result<(), Status> {
+    while let Some(room) = room(holding, out, 0).await?
+        && let Some(mut answer) = answers.next().await
+    {
         timed.answered();
+        keys_left = keys_left.saturating_sub(answer.results.len());
         forbidden.tell_gets(&mut answer);
-        if out.send(Ok(answer)).await.is_err() {
-            return;
+        holding.hold_answer(answer.encoded_len())?;
+        room.send(Ok(answer));
+        if keys_left == 0 {
+            break;
         }
     }
+    Ok(())
 }
 
 /// Keeps the frame's keys until its last answer is known, or until nobody listens any more: then the
@@ -201,7 +203,7 @@ async fn send_gets(
 /// things right by another way since.
 async fn send_puts(
     mut answers: BatchPutAnswers,
-    out: Sender<Result<v1::BatchPutResponse, Status>>,
+    out: Outlet<v1::BatchPutResponse>,
     entered: GateGuard,
     mut forbidden: Forbidden,
     mut timed: Timed,
@@ -214,10 +216,6 @@ async fn send_puts(
         }
     }
     drop(entered);
-}
-
-async fn send_last<T>(out: Sender<Result<T, Status>>, status: Status) {
-    let _ = out.send(Err(status)).await;
 }
 
 /// The answers frame by frame; nothing after an error.

@@ -1,14 +1,27 @@
 //! The service: each method in the words of the dispatcher.
 
+use bytes::Bytes;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use vmemkv_proto::convert::Scan;
 use vmemkv_proto::v1;
-use vmemkv_secure::Access;
+use vmemkv_secure::Holding;
 use vmemkv_trace::Timed;
 
 use super::time_left::time_left;
-use super::{Answers, CHECKSUM_STEP, Proxy, STEP, batch_scan, bounded, frames};
+use super::{Answers, CHECKSUM_STEP, Proxy, STEP, batch_scan, bounded, frames, outlet};
+
+/// The answer of a single call, if there is room for its value among the buffers. One that has a value has changed nothing.
+fn held<T>(
+    holding: &Holding,
+    answer: T,
+    value: impl FnOnce(&T) -> &Option<Bytes>,
+) -> Result<Response<T>, Status> {
+    if let Some(value) = value(&answer) {
+        holding.hold_answer(value.len())?;
+    }
+    Ok(Response::new(answer))
+}
 
 #[tonic::async_trait]
 impl v1::kv_server::Kv for Proxy {
@@ -23,7 +36,9 @@ impl v1::kv_server::Kv for Proxy {
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
         let deadline = bounded(time_left(&request));
-        Ok(Response::new(self.dispatcher.get(request.into_inner(), deadline).await?))
+        let holding = Holding::of(request.extensions());
+        let answer = self.dispatcher.get(request.into_inner(), deadline).await?;
+        held(&holding, answer, |answer| &answer.value)
     }
 
     async fn put(
@@ -31,7 +46,9 @@ impl v1::kv_server::Kv for Proxy {
         request: Request<v1::PutRequest>,
     ) -> Result<Response<v1::PutResponse>, Status> {
         let deadline = bounded(time_left(&request));
-        Ok(Response::new(self.dispatcher.put(request.into_inner(), deadline).await?))
+        let holding = Holding::of(request.extensions());
+        let answer = self.dispatcher.put(request.into_inner(), deadline).await?;
+        held(&holding, answer, |answer| &answer.current)
     }
 
     async fn delete(
@@ -39,7 +56,9 @@ impl v1::kv_server::Kv for Proxy {
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
         let deadline = bounded(time_left(&request));
-        Ok(Response::new(self.dispatcher.delete(request.into_inner(), deadline).await?))
+        let holding = Holding::of(request.extensions());
+        let answer = self.dispatcher.delete(request.into_inner(), deadline).await?;
+        held(&holding, answer, |answer| &answer.current)
     }
 
     async fn delete_range(
@@ -55,20 +74,14 @@ impl v1::kv_server::Kv for Proxy {
         &self,
         request: Request<Streaming<v1::BatchGetRequest>>,
     ) -> Result<Response<Self::BatchGetStream>, Status> {
-        let deadline = time_left(&request);
-        let access = Access::of(&request);
-        let (dispatcher, stop) = (self.dispatcher.clone(), self.stop.clone());
-        Ok(Response::new(frames::gets(dispatcher, stop, request.into_inner(), deadline, access)))
+        Ok(Response::new(frames::gets(self.dispatcher.clone(), self.stop.clone(), request)))
     }
 
     async fn batch_put(
         &self,
         request: Request<Streaming<v1::BatchPutRequest>>,
     ) -> Result<Response<Self::BatchPutStream>, Status> {
-        let deadline = time_left(&request);
-        let access = Access::of(&request);
-        let (dispatcher, stop) = (self.dispatcher.clone(), self.stop.clone());
-        Ok(Response::new(frames::puts(dispatcher, stop, request.into_inner(), deadline, access)))
+        Ok(Response::new(frames::puts(self.dispatcher.clone(), self.stop.clone(), request)))
     }
 
     async fn scan(
@@ -76,23 +89,21 @@ impl v1::kv_server::Kv for Proxy {
         request: Request<v1::ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
         let deadline = time_left(&request);
+        let holding = Holding::of(request.extensions());
         let request = request.into_inner();
         // A wrong request is told at once, before the stream begins.
         Scan::try_from(request.clone())?;
         let mut timed = Timed::frame(1);
         let chunks = self.dispatcher.scan(request, deadline, STEP).map_err(Status::from);
         let chunks = chunks.inspect(move |_| timed.answered());
-        Ok(Response::new(self.stop.end(chunks).boxed()))
+        Ok(Response::new(self.stop.end(outlet::relay(holding, chunks)).boxed()))
     }
 
     async fn batch_scan(
         &self,
         request: Request<Streaming<v1::BatchScanRequest>>,
     ) -> Result<Response<Self::BatchScanStream>, Status> {
-        let deadline = time_left(&request);
-        let access = Access::of(&request);
-        let requests = request.into_inner();
-        let answers = batch_scan::serve(self.dispatcher.clone(), requests, deadline, access);
+        let answers = batch_scan::serve(self.dispatcher.clone(), request);
         Ok(Response::new(self.stop.end(answers).boxed()))
     }
 
@@ -101,9 +112,10 @@ impl v1::kv_server::Kv for Proxy {
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let deadline = time_left(&request);
+        let holding = Holding::of(request.extensions());
         let request = request.into_inner();
         let events = self.dispatcher.watch(request, deadline).await?.map_err(Status::from);
-        Ok(Response::new(self.stop.end(events).boxed()))
+        Ok(Response::new(self.stop.end(outlet::relay(holding, events)).boxed()))
     }
 
     async fn increment(

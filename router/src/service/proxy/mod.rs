@@ -2,7 +2,7 @@
 //!
 //! Owns a dispatcher over this router's map. Invariants: requests are checked, and answered, as one
 //! server with every shard would; errors keep what the server said (`not_applied` above all).
-//! Streams are read as fast as their caller reads them; of a scan one answer is held, of a stream of frames a bounded number of frames.
+//! Streams are read as fast as their caller reads them; what is held meanwhile counts against the share of its connection ([`outlet`]).
 //! The time that a caller has left is told to servers. A route hint that a request brings is meant for servers
 //! and is replaced: the proxy routes by its own map, and says nothing of a hint that was wrong.
 //!
@@ -15,6 +15,7 @@ mod forbidden;
 mod frames;
 mod kv;
 mod map_source;
+mod outlet;
 mod stop;
 mod time_left;
 

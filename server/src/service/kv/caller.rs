@@ -9,9 +9,8 @@ use std::sync::Arc;
 use tokio::sync::mpsc::Sender;
 use tonic::{Request, Status};
 use vmemkv_proto::ApiError;
-use vmemkv_secure::Access;
+use vmemkv_secure::{Access, Holding};
 
-use crate::buffers::Holding;
 use crate::io_pool;
 use crate::layers::{Deadline, deadline_exceeded};
 use crate::metrics::Metrics;
@@ -59,7 +58,7 @@ impl Caller {
     /// The caller of `request`.
     pub(super) fn of<T>(node: &Arc<Node>, request: &Request<T>) -> Self {
         let deadline = request.extensions().get::<Deadline>().copied().unwrap_or_default();
-        let holding = Holding::of(&node.buffers, request.extensions());
+        let holding = Holding::of(request.extensions());
         Self { node: Arc::clone(node), deadline, access: Access::of(request), holding }
     }
 

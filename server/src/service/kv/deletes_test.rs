@@ -55,7 +55,7 @@ async fn ff07_deletes_do_not_wait_behind_puts_that_wait_for_space() {
             let operations = vec![v1::BatchOperation { operation }];
             let frame = v1::BatchPutRequest { operations, atomic, ..Default::default() };
             let (deadline, access) = (Deadline::default(), Access::default());
-            let holding = crate::buffers::Holding::new(&node.buffers, Arc::default());
+            let holding = vmemkv_secure::Holding::new(&node.buffers, Arc::default());
             let caller = Caller { node: Arc::clone(&node), deadline, access, holding };
             let (out, mut answers) = mpsc::channel(1);
             batch_put::begin(caller, frame, out).await.unwrap().await;

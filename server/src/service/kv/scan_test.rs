@@ -41,7 +41,7 @@ fn hasty(node: &Arc<Node>) -> Caller {
     let mut headers = HeaderMap::new();
     headers.insert("grpc-timeout", "1m".parse().unwrap());
     let (deadline, access) = (Deadline::of(&headers), Access::default());
-    let holding = crate::buffers::Holding::new(&node.buffers, Arc::default());
+    let holding = vmemkv_secure::Holding::new(&node.buffers, Arc::default());
     Caller { node: Arc::clone(node), deadline, access, holding }
 }
 

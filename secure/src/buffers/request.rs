@@ -1,4 +1,4 @@
-//! [`HeldRequest`]: the body of a request on its way in, counted among the server's [buffers](crate::buffers).
+//! [`HeldRequest`]: the body of a request on its way in, counted among the [buffers](super).
 //!
 //! Invariant: a request that is refused here has not been decoded, so nothing of it was done.
 
@@ -10,7 +10,7 @@ use http_body::{Body as HttpBody, Frame};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::buffers::Holding;
+use super::Holding;
 
 /// See the module.
 pub(super) struct HeldRequest {

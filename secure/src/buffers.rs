@@ -8,25 +8,31 @@
 //! held is free once it has ended; bytes are in the shared counts before they are in the call's, from where another thread may
 //! give them back at once. But for that all atomics are relaxed: counts that order nothing.
 
+mod request;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use bytes::Bytes;
+use tonic::body::Body;
+use tonic::codegen::http::{Extensions, Request};
 use vmemkv_proto::{ApiError, ErrorKind};
-use vmemkv_secure::Load;
+
+use self::request::HeldRequest;
+use crate::guard::{Caller, Load};
 
 /// What a call has for itself: the limit of calls bounds these.
 const OWN_BYTES: u64 = 16 << 10;
-/// The least limit: the streams of one Rust client have room for the largest values.
-pub(crate) const LEAST_BYTES: u64 = 256 << 20;
 /// The part of the process's memory that is for buffers by default: half of what the engine leaves.
 const DEFAULT_SHARE: u64 = 16;
 const RETRY_AFTER_MS: u64 = 200;
 
-/// Those of a server.
+/// Those of a server or a router.
 #[derive(Debug)]
-pub(crate) struct Buffers {
+pub struct Buffers {
+    /// The name of the setting that `limit_bytes` is.
+    setting: &'static str,
     limit_bytes: u64,
     held_bytes: AtomicU64,
     shed: AtomicU64,
@@ -34,7 +40,7 @@ pub(crate) struct Buffers {
 
 /// What one call holds of them; clones are the same call.
 #[derive(Clone, Debug)]
-pub(crate) struct Holding(Arc<Call>);
+pub struct Holding(Arc<Call>);
 
 #[derive(Debug)]
 struct Call {
@@ -46,27 +52,43 @@ struct Call {
     decoder_bytes: AtomicU64,
 }
 
-/// A request of a stream that is being worked on.
-pub(crate) struct Held {
+/// Bytes that a call holds until this is dropped.
+#[derive(Debug)]
+pub struct Held {
     call: Holding,
     bytes: u64,
 }
 
 impl Buffers {
-    /// Of so many bytes; not set: by the memory that the process may take.
-    pub(crate) fn new(limit_bytes: Option<u64>) -> Self {
-        let by_memory = || vmemkv_engine::memory_limit_bytes().unwrap_or(0) / DEFAULT_SHARE;
-        let limit_bytes = limit_bytes.unwrap_or_else(by_memory).max(LEAST_BYTES);
-        Self { limit_bytes, held_bytes: 0.into(), shed: 0.into() }
+    /// The least limit: at a server, the streams of one Rust client then have room for the largest values.
+    pub const LEAST_BYTES: u64 = 256 << 20;
+
+    /// The limit for a process that may take so much memory, if that is known.
+    pub fn default_bytes(memory_bytes: Option<u64>) -> u64 {
+        (memory_bytes.unwrap_or(0) / DEFAULT_SHARE).max(Self::LEAST_BYTES)
     }
 
-    /// Name, kind and value of each figure for Prometheus.
-    pub(crate) fn figures(&self) -> [(&'static str, &'static str, u64); 3] {
+    /// Of so many bytes; `setting` is what a caller who is refused is told to have raised.
+    pub fn new(setting: &'static str, limit_bytes: u64) -> Self {
+        Self { setting, limit_bytes, held_bytes: 0.into(), shed: 0.into() }
+    }
+
+    /// The end of the name, the kind and the value of each figure for Prometheus.
+    pub fn figures(&self) -> [(&'static str, &'static str, u64); 3] {
         [
-            ("rpc_buffer_bytes", "gauge", self.held_bytes.load(Relaxed)),
-            ("rpc_buffer_limit_bytes", "gauge", self.limit_bytes),
-            ("rpc_buffer_shed_total", "counter", self.shed.load(Relaxed)),
+            ("buffer_bytes", "gauge", self.held_bytes.load(Relaxed)),
+            ("buffer_limit_bytes", "gauge", self.limit_bytes),
+            ("buffer_shed_total", "counter", self.shed.load(Relaxed)),
         ]
+    }
+
+    /// A call for data begins: its request counts from now on, and has the holding [in its extensions](Holding::of).
+    pub fn begin(self: &Arc<Self>, mut request: Request<Body>) -> (Request<Body>, Holding) {
+        let caller = request.extensions().get::<Caller>();
+        let connection = caller.map(|caller| Arc::clone(&caller.load)).unwrap_or_default();
+        let holding = Holding::new(self, connection);
+        request.extensions_mut().insert(holding.clone());
+        (request.map(|body| Body::new(HeldRequest { body, holding: holding.clone() })), holding)
     }
 
     fn of_a_connection(&self) -> u64 {
@@ -76,7 +98,7 @@ impl Buffers {
 
 impl Holding {
     /// Of a call that begins on a connection.
-    pub(crate) fn new(buffers: &Arc<Buffers>, connection: Arc<Load>) -> Self {
+    pub fn new(buffers: &Arc<Buffers>, connection: Arc<Load>) -> Self {
         Self(Arc::new(Call {
             buffers: Arc::clone(buffers),
             connection,
@@ -86,28 +108,35 @@ impl Holding {
         }))
     }
 
-    /// That of a request, by its extensions.
-    pub(crate) fn of(buffers: &Arc<Buffers>, extensions: &http::Extensions) -> Self {
-        extensions.get().cloned().unwrap_or_else(|| Self::new(buffers, Arc::default()))
+    /// That of a request, by its extensions; one without a limit unless the call has [begun](Buffers::begin) under one.
+    pub fn of(extensions: &Extensions) -> Self {
+        let unlimited = || Arc::new(Buffers::new("", u64::MAX));
+        extensions.get().cloned().unwrap_or_else(|| Self::new(&unlimited(), Arc::default()))
     }
 
     /// What the call's connection has under way.
-    pub(crate) fn connection(&self) -> &Load {
+    pub fn connection(&self) -> &Load {
         &self.0.connection
     }
 
     /// So much more of a request has come. Refused, and not held, beyond the connection's share.
-    pub(crate) fn hold_request(&self, bytes: usize) -> Result<(), ApiError> {
+    fn hold_request(&self, bytes: usize) -> Result<(), ApiError> {
         self.0.hold(&self.0.request_bytes, bytes as u64)
     }
 
     /// The same for so much more of the answer, until it is [sent](Self::until_sent).
-    pub(crate) fn hold_answer(&self, bytes: usize) -> Result<(), ApiError> {
+    pub fn hold_answer(&self, bytes: usize) -> Result<(), ApiError> {
         self.0.hold(&self.0.answer_bytes, bytes as u64)
     }
 
+    /// The same for memory that is neither: it is held until the result is dropped.
+    pub fn hold_aside(&self, bytes: usize) -> Result<Held, ApiError> {
+        let bytes = bytes as u64;
+        self.0.take_within_share(bytes).map(|()| Held { call: self.clone(), bytes })
+    }
+
     /// A request of a stream is whole: what has come so far is held by the answer, no longer by the call.
-    pub(crate) fn take_request(&self) -> Held {
+    pub fn take_request(&self) -> Held {
         // Acquire: with the Release in `hold`.
         let bytes = shared(self.0.request_bytes.swap(0, Acquire));
         if let more @ 1.. = bytes.saturating_sub(self.0.decoder_bytes.fetch_max(bytes, Relaxed)) {
@@ -117,7 +146,7 @@ impl Holding {
     }
 
     /// A piece of the answer for the transport, which is free when that has written it.
-    pub(crate) fn until_sent(&self, piece: Bytes) -> Bytes {
+    pub fn until_sent(&self, piece: Bytes) -> Bytes {
         if shared(self.0.answer_bytes.load(Relaxed)) == 0 {
             self.0.sent(piece.len());
             return piece;
@@ -126,7 +155,7 @@ impl Holding {
     }
 
     /// Whether the connection has a fourth of its share: streams had better go on in small messages.
-    pub(crate) fn is_tight(&self) -> bool {
+    pub fn is_tight(&self) -> bool {
         self.0.connection.bytes.load(Relaxed) > self.0.buffers.of_a_connection() / 4
     }
 }
@@ -136,11 +165,7 @@ impl Call {
         loop {
             let before = way.load(Relaxed);
             let more = shared(before + bytes) - shared(before);
-            let held = if more == 0 { 0 } else { self.take(more) };
-            if held > 0 && held > self.buffers.of_a_connection() {
-                self.give_back(more);
-                return Err(self.shed(held));
-            }
+            self.take_within_share(more)?;
             // Release: with the Acquire of who gives these bytes back, so that no count goes below zero.
             if way.compare_exchange(before, before + bytes, Release, Relaxed).is_ok() {
                 return Ok(());
@@ -149,12 +174,22 @@ impl Call {
         }
     }
 
+    fn take_within_share(&self, bytes: u64) -> Result<(), ApiError> {
+        let held = if bytes == 0 { 0 } else { self.take(bytes) };
+        if held > 0 && held > self.buffers.of_a_connection() {
+            self.give_back(bytes);
+            return Err(self.shed(held));
+        }
+        Ok(())
+    }
+
     fn shed(&self, held: u64) -> ApiError {
         self.buffers.shed.fetch_add(1, Relaxed);
         let message = format!(
-            "this connection has {} MiB of requests and unread answers at the server, which is its share of \
-             limits.buffer_bytes: read or end open streams, or ask for less at a time",
-            held >> 20
+            "this connection has {} MiB of requests and unread answers here, which is its share of \
+             {}: read or end open streams, or ask for less at a time",
+            held >> 20,
+            self.buffers.setting
         );
         ApiError::new(ErrorKind::ResourceExhausted, message)
             .with_not_applied()
@@ -226,7 +261,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     fn small() -> Arc<Buffers> {
-        Arc::new(Buffers::new(Some(LEAST_BYTES)))
+        Arc::new(Buffers::new("buffer_bytes", Buffers::default_bytes(None)))
     }
 
     #[test]
@@ -241,6 +276,17 @@ mod tests {
         drop(calls);
         assert_eq!(buffers.held_bytes.load(Relaxed), 0);
         assert!(!same.is_tight());
+    }
+
+    #[test]
+    fn what_is_held_aside_counts_from_its_first_byte_until_it_is_dropped() {
+        let buffers = small();
+        let call = Holding::new(&buffers, Arc::default());
+        let aside = call.hold_aside(1).unwrap();
+        assert!(call.hold_aside(86 * MIB).is_err());
+        assert_eq!(buffers.held_bytes.load(Relaxed), 1);
+        drop(aside);
+        assert_eq!(buffers.held_bytes.load(Relaxed), 0);
     }
 
     #[test]

@@ -1,0 +1,209 @@
+//! Callers who ask a router for much and read nothing.
+//!
+//! Invariants under test: the router's memory does not grow with their number; they are told why they get no more;
+//! others are served meanwhile; what was held is free again; who reads gets any amount, and goes on
+//! behind a refusal where it was.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
+use vmemkv_client::Client;
+use vmemkv_proto::v1::kv_client::KvClient;
+use vmemkv_proto::{ApiError, v1};
+use vmemkv_tests::{Pair, turn};
+
+use crate::scans::{fill, own_memory};
+
+const VMEMKV: &str = env!("CARGO_BIN_EXE_vmemkv-under-test");
+const MIB: usize = 1 << 20;
+const VALUES: usize = 12;
+/// Each would hold 5 MiB or more.
+const STREAMS: usize = 200;
+/// A third of the router's buffers, and what an allocator keeps of answers that were on their way to all watches at once.
+const MOST_GROWTH_BYTES: u64 = 600 << 20;
+/// The least buffers of a router, and the least that it has by default.
+const LEAST: &str = "268435456";
+const USUAL: &str = "536870912";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Scan,
+    BatchScan,
+    BatchGet,
+    Watch,
+}
+
+/// How many values each answer has.
+type Values = BoxStream<'static, Result<usize, Status>>;
+
+/// A router with so many bytes of buffers, before servers that refuse nothing.
+async fn start(folder: &std::path::Path, buffer_bytes: &str) -> Result<Pair> {
+    let router = [("VMEMKV_ROUTER__BUFFER_BYTES", buffer_bytes)];
+    let server = [("VMEMKV_SERVER__LIMITS__BUFFER_BYTES", "17179869184")];
+    let pair = Pair::start(VMEMKV, folder, &router, [&server, &server])?;
+    fill(&pair.client().await?, VALUES, MIB).await?;
+    Ok(pair)
+}
+
+/// A caller who lets the router send next to nothing before it reads.
+async fn narrow(pair: &Pair) -> Result<KvClient<Channel>> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", pair.address()))?;
+    let endpoint =
+        endpoint.initial_stream_window_size(64 << 10).initial_connection_window_size(64 << 20);
+    Ok(KvClient::new(endpoint.connect().await?))
+}
+
+fn key(number: usize) -> bytes::Bytes {
+    format!("k{:05}", number % VALUES).into()
+}
+
+/// Asks for all values, or watches for them.
+async fn open(proxy: &mut KvClient<Channel>, kind: Kind) -> Result<Values> {
+    let scan = v1::ScanRequest::default();
+    Ok(match kind {
+        Kind::Scan => {
+            proxy.scan(scan).await?.into_inner().map_ok(|part| part.entries.len()).boxed()
+        }
+        Kind::BatchScan => {
+            let scans = stream::iter([v1::BatchScanRequest { id: 1, scan: Some(scan) }]);
+            let parts = proxy.batch_scan(scans).await?.into_inner();
+            let values = |part: v1::BatchScanResponse| match part.error {
+                Some(error) => Err(ApiError::from(error).to_status()),
+                None => Ok(part.entries.len()),
+            };
+            parts.map(move |part| values(part?)).boxed()
+        }
+        Kind::BatchGet => {
+            let keys = (0..VALUES).map(key).collect();
+            let frames = stream::iter([v1::BatchGetRequest { keys, ..Default::default() }]);
+            proxy.batch_get(frames).await?.into_inner().map_ok(|part| part.results.len()).boxed()
+        }
+        Kind::Watch => {
+            let parts = proxy.watch(v1::WatchRequest::default()).await?.into_inner();
+            parts.map_ok(|part| part.events.len()).boxed()
+        }
+    })
+}
+
+/// Reads until all values have come.
+async fn read(mut values: Values) -> Result<(), Status> {
+    let mut count = 0;
+    while count < VALUES {
+        count += values.try_next().await?.ok_or_else(|| Status::data_loss("it ends early"))?;
+    }
+    Ok(())
+}
+
+/// Waits until a figure of the router's buffers is as wanted.
+async fn until(pair: &Pair, figure: &str, wanted: impl Fn(u64) -> bool) -> Result<()> {
+    let (name, began) = (format!("vmemkv_router_buffer_{figure} "), std::time::Instant::now());
+    loop {
+        let page = pair.router_metrics()?;
+        let value = page.lines().find_map(|line| line.strip_prefix(&name)).context(page.clone())?;
+        if wanted(value.parse()?) {
+            return Ok(());
+        }
+        ensure!(began.elapsed() < PATIENCE, "{name}{value}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_that_nobody_reads_get_a_share_of_a_router_and_no_more() -> Result<()> {
+    let _turn = turn();
+    for kind in [Kind::Scan, Kind::BatchScan, Kind::BatchGet, Kind::Watch] {
+        let folder = vmemkv_tests::folder()?;
+        let pair = start(folder.path(), LEAST).await?;
+        let (mut proxy, before) = (narrow(&pair).await?, own_memory(pair.router.id())?);
+        let mut unread = Vec::new();
+        for _ in 0..STREAMS {
+            unread.push(open(&mut proxy, kind).await?);
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        // Something to watch.
+        fill(&pair.client().await?, VALUES, MIB).await?;
+        until(&pair, "shed_total", |shed| shed >= STREAMS as u64 / 2).await?;
+        until(&pair, "bytes", |held| held <= 128 << 20).await?;
+        let grown = own_memory(pair.router.id())?.saturating_sub(before);
+        println!("{kind:?}: the router has grown by {} MiB", grown >> 20);
+        ensure!(grown < MOST_GROWTH_BYTES, "{kind:?}: {} MiB more", grown >> 20);
+        read(open(&mut narrow(&pair).await?, Kind::Scan).await?).await.context("another caller")?;
+
+        let ends = futures::future::join_all(unread.into_iter().map(read)).await;
+        for status in ends.into_iter().filter_map(Result::err) {
+            ensure!(status.code() == Code::ResourceExhausted, "{kind:?}: {status}");
+            let error = ApiError::from(status);
+            ensure!(error.retry_after_ms.is_some(), "{error}");
+            ensure!(error.message.contains("router.buffer_bytes"), "{error}");
+        }
+        until(&pair, "bytes", |held| held == 0).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_that_are_read_carry_more_than_their_share() -> Result<()> {
+    const FRAMES: usize = 120;
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let pair = start(folder.path(), LEAST).await?;
+    let mut proxy = narrow(&pair).await?;
+    let get = |number| v1::BatchGetRequest { keys: vec![key(number)], ..Default::default() };
+    let answers = proxy.batch_get(stream::iter((0..FRAMES).map(get))).await?.into_inner();
+    ensure!(answers.try_fold(0, async |sum, part| Ok(sum + part.results.len())).await? == FRAMES);
+
+    let through = Client::builder().address(pair.address()).through_proxy();
+    let through = through.connect().await?;
+    fill(&through, FRAMES, MIB).await?;
+    ensure!(through.scan(..).stream().try_fold(0, async |sum, _| Ok(sum + 1)).await? == FRAMES);
+    until(&pair, "shed_total", |shed| shed == 0).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn frames_of_the_largest_values_wait_for_each_other_and_are_not_shed() -> Result<()> {
+    const KEYS: usize = 3;
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let pair = start(folder.path(), USUAL).await?;
+    let keys = fill(&pair.client().await?, KEYS, 8 * MIB).await?;
+    let frame = v1::BatchGetRequest { keys, ..Default::default() };
+    let mut proxy = narrow(&pair).await?.max_decoding_message_size(16 * MIB);
+    // Many frames of one stream; then streams as the Rust client has them on a connection.
+    for (streams, frames) in [(1, 10), (4, 1)] {
+        let (mut open, mut values) = (Vec::new(), 0);
+        for _ in 0..streams {
+            let frames = stream::iter(vec![frame.clone(); frames]);
+            open.push(proxy.batch_get(frames).await?.into_inner());
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        for mut answers in open {
+            while let Some(answer) = answers.message().await? {
+                values += answer.results.len();
+            }
+        }
+        ensure!(values == streams * frames * KEYS, "{values}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scans_that_were_shed_go_on_where_they_were() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let pair = start(folder.path(), LEAST).await?;
+    let through = Client::builder().address(pair.address()).through_proxy().deadline(PATIENCE);
+    let through = through.connect().await?;
+    let scan = async || {
+        let mut entries = through.scan(..).stream().map_ok(|entry| entry.key);
+        let mut keys = Vec::from_iter(entries.try_next().await?);
+        until(&pair, "shed_total", |shed| shed > 0).await?;
+        keys.extend(entries.try_collect::<Vec<_>>().await?);
+        ensure!(keys.iter().cloned().eq((0..VALUES).map(key)), "{keys:?}");
+        Ok(())
+    };
+    futures::future::try_join_all((0..60).map(|_| scan())).await.map(drop)
+}
