@@ -11,9 +11,14 @@ use std::sync::Arc;
 
 use super::ValueLog;
 use super::location::Location;
+use super::placement::PAGE;
 use super::segment::{FIRST_RECORD, Segment, path_of};
 use super::tail::Tail;
 use crate::error::{Error, ErrorKind, Result};
+use crate::io::ReadBuffer;
+
+/// Shorter reads of a segment go through the page cache.
+const LEAST_DIRECT_BYTES: usize = 256 << 10;
 
 /// How much of a segment is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -197,8 +202,28 @@ impl ValueLog {
         let Some(segment) = self.segment(number) else {
             return Err(Error::new(ErrorKind::Io, format!("no value segment {number}")));
         };
+        if self.read_past_cache(segment, offset, out).is_some() {
+            return Ok(());
+        }
         let read = segment.file.read_once(offset, out);
         read.map_err(|error| Error::io("read", segment.file.path(), &error))
+    }
+
+    /// Reads a long part that is not all in memory without the page cache, whose pages cost the kernel more time than the
+    /// device needs. `None`: it is to be read as usual, which also tells of errors.
+    fn read_past_cache(&self, segment: &Segment, offset: u64, out: &mut [u8]) -> Option<()> {
+        let end = offset + out.len() as u64;
+        let is_long = out.len() >= LEAST_DIRECT_BYTES && end <= self.segment_bytes;
+        let part = segment.start + offset..segment.start + end;
+        if !is_long || self.mapping.resident_end(part.clone()) >= part.end {
+            return None;
+        }
+        let (direct, mut buffer) = (segment.file.direct()?, ReadBuffer::take()?);
+        let start = offset / PAGE * PAGE;
+        let pages = buffer.get_mut(..(end.next_multiple_of(PAGE) - start) as usize)?;
+        direct.read(start, pages)?;
+        out.copy_from_slice(&pages[(offset - start) as usize..][..out.len()]);
+        Some(())
     }
 
     /// Gives the blocks of free segments beyond `keep` back to the disk, `most` of them at most; answers how many.
