@@ -324,3 +324,40 @@ impl ValueLog {
         tail.free.append(&mut freed);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{Advice, fadvise};
+
+    use super::*;
+    use crate::value_log::value_log_test::{Bench, make_base, open, put};
+
+    #[test]
+    fn a_cold_segment_is_read_as_it_is_at_any_place_and_length() {
+        let bench = Bench::new();
+        let log = open(&bench.disk, &[]);
+        let value: Vec<u8> = (0..4 << 20).map(|at: u32| (at % 251) as u8).collect();
+        put(&log, b"key", &value);
+        let bases = make_base(&log, &[]);
+        // Nothing of it is mapped then.
+        drop(log);
+        let (log, whole) = (open(&bench.disk, &bases), std::fs::read(bench.path(0)).unwrap());
+        let segment = log.segment(0).unwrap();
+        for (offset, len, is_past) in [
+            (4096, 1 << 20, true),
+            (4099, LEAST_DIRECT_BYTES + 5, true),
+            (7, LEAST_DIRECT_BYTES - 1, false),
+            (7, ReadBuffer::BYTES, false),
+        ] {
+            fadvise(segment.file.as_fd(), 0, None, Advice::DontNeed).unwrap();
+            let mut out = vec![0; len];
+            // Not every file system evicts, or reads so.
+            if !log.mapping.is_resident(offset, len as u64) && segment.file.direct().is_some() {
+                assert_eq!(log.read_past_cache(segment, offset, &mut out).is_some(), is_past);
+                out.fill(0);
+            }
+            log.read_segment(0, offset, &mut out).unwrap();
+            assert!(out == whole[offset as usize..][..len], "{len} bytes at {offset}");
+        }
+    }
+}
