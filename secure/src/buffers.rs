@@ -129,7 +129,17 @@ impl Holding {
         self.0.hold(&self.0.answer_bytes, bytes as u64)
     }
 
-    /// The same for memory that is neither: it is held until the result is dropped.
+    /// The answer of a single call, if there is room for its value. One that has a value has changed nothing.
+    pub fn with_value<T>(
+        &self,
+        answer: T,
+        value: impl FnOnce(&T) -> &Option<Bytes>,
+    ) -> Result<T, ApiError> {
+        value(&answer).as_ref().map_or(Ok(()), |value| self.hold_answer(value.len()))?;
+        Ok(answer)
+    }
+
+    /// Holds memory that is neither request nor answer, until the result is dropped.
     pub fn hold_aside(&self, bytes: usize) -> Result<Held, ApiError> {
         let bytes = bytes as u64;
         self.0.take_within_share(bytes).map(|()| Held { call: self.clone(), bytes })

@@ -45,6 +45,7 @@ mod token;
 mod token_file;
 #[cfg(feature = "tokens")]
 mod tokens;
+pub mod unwind;
 mod wire;
 
 #[cfg(feature = "tokens")]

@@ -7,7 +7,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use futures::future::try_join_all;
+use futures::stream::{self, BoxStream, FuturesUnordered, StreamExt as _, TryStreamExt as _};
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use vmemkv_client::Client;
@@ -205,5 +207,44 @@ async fn scans_that_were_shed_go_on_where_they_were() -> Result<()> {
         ensure!(keys.iter().cloned().eq((0..VALUES).map(key)), "{keys:?}");
         Ok(())
     };
-    futures::future::try_join_all((0..60).map(|_| scan())).await.map(drop)
+    try_join_all((0..60).map(|_| scan())).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watches_that_were_shed_miss_nothing() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let pair = start(folder.path(), LEAST).await?;
+    let through = Client::builder().address(pair.address()).through_proxy().deadline(PATIENCE);
+    let through = through.connect().await?;
+    let watches = try_join_all((0..60).map(|_| through.watch(..))).await?;
+    let written = fill(&pair.client().await?, VALUES, MIB).await?;
+    until(&pair, "shed_total", |shed| shed > 0).await?;
+    let read = watches.into_iter().map(async |changes| {
+        let mut keys: Vec<_> =
+            changes.map_ok(|change| change.key).take(VALUES).try_collect().await?;
+        keys.sort();
+        ensure!(keys == written, "{keys:?}");
+        Ok(())
+    });
+    timeout(PATIENCE, try_join_all(read)).await?.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn values_of_single_calls_count_until_they_are_taken() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let pair = start(folder.path(), LEAST).await?;
+    // It takes no byte of any value, but hears of a refusal.
+    let endpoint = Endpoint::from_shared(format!("http://{}", pair.address()))?;
+    let deaf = KvClient::new(endpoint.initial_stream_window_size(0).connect().await?);
+    let get = async |number| {
+        deaf.clone().get(v1::GetRequest { key: key(number), ..Default::default() }).await
+    };
+    let mut gets: FuturesUnordered<_> = (0..STREAMS).map(get).collect();
+    let first = timeout(PATIENCE, gets.next()).await?.and_then(Result::err).context("a refusal")?;
+    ensure!(first.code() == Code::ResourceExhausted, "{first}");
+    ensure!(first.message().contains("router.buffer_bytes"), "{first}");
+    drop(gets);
+    until(&pair, "bytes", |held| held == 0).await
 }

@@ -225,7 +225,11 @@ impl<K: FrameKind> Future for Started<K> {
         mut self: std::pin::Pin<&mut Self>,
         cx: &mut std::task::Context<'_>,
     ) -> std::task::Poll<Self::Output> {
-        self.0.poll_unpin(cx).map(Result::ok)
+        self.0.poll_unpin(cx).map(|ended| match ended {
+            // To go on would give the results of later frames to the keys of this one.
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            ended => ended.ok(),
+        })
     }
 }
 

@@ -25,6 +25,7 @@ use vmemkv_proto::check::invalid;
 use vmemkv_proto::convert::{KeyRange, WatchToken};
 use vmemkv_proto::limits::MAX_WATCH_PARTS;
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::unwind::feed;
 
 use self::part::{Came, Part};
 use super::core::Core;
@@ -67,7 +68,7 @@ pub(super) async fn start(
     let Some(first) = watch.next().await else { return Ok(futures::stream::empty().boxed()) };
     let first = first?;
     let (out, rest) = mpsc::channel(1);
-    tokio::spawn(watch.deliver(out));
+    tokio::spawn(feed(watch.deliver(out.clone()), out));
     Ok(once(async { Ok(first) }).chain(ReceiverStream::new(rest)).boxed())
 }
 

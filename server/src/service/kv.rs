@@ -30,7 +30,6 @@ mod write;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use vmemkv_engine::RequestId;
@@ -75,19 +74,6 @@ fn refused(node: &Node, error: &ApiError) -> Status {
     error.to_status()
 }
 
-/// The answer of a single call, if there is room for its value among the buffers. One that has a value has changed nothing.
-fn held<T>(
-    holding: &Holding,
-    answer: Result<T, ApiError>,
-    value: impl FnOnce(&T) -> &Option<Bytes>,
-) -> Result<T, ApiError> {
-    let answer = answer?;
-    if let Some(value) = value(&answer) {
-        holding.hold_answer(value.len())?;
-    }
-    Ok(answer)
-}
-
 /// A request id as the engine has it. `offset` counts the operations of a frame.
 fn request_id(wire: &v1::RequestId, offset: u64) -> Result<RequestId, ApiError> {
     check_request_id(wire)?;
@@ -116,7 +102,7 @@ impl Kv for KvService {
     ) -> Result<Response<v1::GetResponse>, Status> {
         let holding = Holding::of(request.extensions());
         let answer = point::get(&self.node, holding.connection(), request.into_inner()).await;
-        self.answer(held(&holding, answer, |answer| &answer.value))
+        self.answer(answer.and_then(|answer| holding.with_value(answer, |answer| &answer.value)))
     }
 
     async fn put(
@@ -125,7 +111,7 @@ impl Kv for KvService {
     ) -> Result<Response<v1::PutResponse>, Status> {
         let holding = Holding::of(request.extensions());
         let answer = point::put(&self.node, request.into_inner()).await;
-        self.answer(held(&holding, answer, |answer| &answer.current))
+        self.answer(answer.and_then(|answer| holding.with_value(answer, |answer| &answer.current)))
     }
 
     async fn delete(
@@ -134,7 +120,7 @@ impl Kv for KvService {
     ) -> Result<Response<v1::DeleteResponse>, Status> {
         let holding = Holding::of(request.extensions());
         let answer = point::delete(&self.node, request.into_inner()).await;
-        self.answer(held(&holding, answer, |answer| &answer.current))
+        self.answer(answer.and_then(|answer| holding.with_value(answer, |answer| &answer.current)))
     }
 
     async fn delete_range(

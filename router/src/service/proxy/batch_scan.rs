@@ -21,7 +21,7 @@ use vmemkv_secure::{Access, Holding, Role};
 use vmemkv_trace::Timed;
 
 use super::STEP;
-use super::outlet::{Outlet, pass};
+use super::outlet::{Outlet, pass, spawn_for};
 use super::time_left::time_left;
 
 /// Scans of one stream under way at once.
@@ -40,7 +40,7 @@ pub(super) fn serve(
     let holding = Holding::of(request.extensions());
     let mut requests = request.into_inner();
     let (out, answers) = channel(MESSAGES_WAITING);
-    vmemkv_trace::spawn(async move {
+    spawn_for(out, |out| async move {
         let places = Arc::new(Semaphore::new(SCANS_IN_FLIGHT as usize));
         loop {
             // The semaphore is never closed.
@@ -62,9 +62,9 @@ pub(super) fn serve(
                             continue;
                         }
                     };
-                    let (dispatcher, out) = (dispatcher.clone(), out.clone());
+                    let dispatcher = dispatcher.clone();
                     let (access, holding) = (access.clone(), holding.clone());
-                    vmemkv_trace::spawn(async move {
+                    spawn_for(out.clone(), |out| async move {
                         let paced = async {
                             access.pace(1).await;
                             run(&dispatcher, id, begin, scan, deadline, &holding, &out).await;

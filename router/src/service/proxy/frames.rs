@@ -14,11 +14,12 @@ use vmemkv_client::dispatch::{BatchGetAnswers, BatchPutAnswers, GateGuard, KeyGa
 use vmemkv_client::{Deadline, Dispatcher, ErrorKind};
 use vmemkv_proto::check::{check_batch_get, check_batch_put};
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::unwind::feed_frames;
 use vmemkv_secure::{Access, Held, Holding};
 use vmemkv_trace::Timed;
 
 use super::forbidden::Forbidden;
-use super::outlet::{Outlet, room, send_last, unless_gone};
+use super::outlet::{Outlet, room, send_last, spawn_for, unless_gone};
 use super::stop::{Stop, stopping};
 use super::time_left::time_left;
 use super::{Answers, STEP};
@@ -37,8 +38,7 @@ pub(super) fn gets(
 ) -> Answers<v1::BatchGetResponse> {
     let (deadline, access) = (time_left(&request), Access::of(&request));
     let (holding, frames) = (Holding::of(request.extensions()), request.into_inner());
-    let (order, answers) = channel(FRAMES_IN_FLIGHT);
-    vmemkv_trace::spawn(async move {
+    in_order(|order| async move {
         let mut frames = Frames { frames, stop, deadline, holding, order, check: check_batch_get };
         while let Some((mut frame, held, out)) = frames.next().await {
             if !frames.pace(&access, frame.keys.len(), &out).await {
@@ -46,7 +46,7 @@ pub(super) fn gets(
             }
             let forbidden = Forbidden::gets(&access, &mut frame);
             let (dispatcher, holding) = (dispatcher.clone(), frames.holding.clone());
-            vmemkv_trace::spawn(async move {
+            spawn_for(out, |out| async move {
                 let (_held, keys) = (held, frame.keys.len());
                 let timed = Timed::frame(keys);
                 let sent = async {
@@ -59,8 +59,7 @@ pub(super) fn gets(
                 }
             });
         }
-    });
-    in_order(answers)
+    })
 }
 
 /// Answers a stream of writes.
@@ -71,8 +70,7 @@ pub(super) fn puts(
 ) -> Answers<v1::BatchPutResponse> {
     let (deadline, access) = (time_left(&request), Access::of(&request));
     let (holding, frames) = (Holding::of(request.extensions()), request.into_inner());
-    let (order, answers) = channel(FRAMES_IN_FLIGHT);
-    vmemkv_trace::spawn(async move {
+    in_order(|order| async move {
         let gate = KeyGate::default();
         let mut frames = Frames { frames, stop, deadline, holding, order, check: check_batch_put };
         while let Some((mut frame, held, out)) = frames.next().await {
@@ -86,7 +84,7 @@ pub(super) fn puts(
                 () = out.closed() => return,
             };
             let dispatcher = dispatcher.clone();
-            vmemkv_trace::spawn(async move {
+            spawn_for(out, |out| async move {
                 let (_held, timed) = (held, Timed::frame(frame.operations.len()));
                 match unless_gone(&out, dispatcher.batch_put(frame, deadline, STEP)).await {
                     Some(Ok(answers)) => send_puts(answers, out, entered, forbidden, timed).await,
@@ -95,8 +93,7 @@ pub(super) fn puts(
                 }
             });
         }
-    });
-    in_order(answers)
+    })
 }
 
 /// The frames of a stream as they come, each with a place in the order of the answers.
@@ -218,8 +215,14 @@ async fn send_puts(
     drop(entered);
 }
 
-/// The answers frame by frame; nothing after an error.
-fn in_order<T: Send + 'static>(frames: Receiver<FrameAnswers<T>>) -> Answers<T> {
+/// Begins the task that `read`s the frames of a stream. Its answers, frame by frame; nothing after an error.
+fn in_order<T, R>(read: impl FnOnce(Sender<FrameAnswers<T>>) -> R) -> Answers<T>
+where
+    T: Send + 'static,
+    R: Future<Output = ()> + Send + 'static,
+{
+    let (order, frames) = channel(FRAMES_IN_FLIGHT);
+    vmemkv_trace::spawn(feed_frames(read(order.clone()), order));
     let state = Some((frames, None::<FrameAnswers<T>>));
     unfold(state, |state| async move {
         let (mut frames, mut current) = state?;

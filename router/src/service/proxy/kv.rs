@@ -1,6 +1,5 @@
 //! The service: each method in the words of the dispatcher.
 
-use bytes::Bytes;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use vmemkv_proto::convert::Scan;
@@ -10,18 +9,6 @@ use vmemkv_trace::Timed;
 
 use super::time_left::time_left;
 use super::{Answers, CHECKSUM_STEP, Proxy, STEP, batch_scan, bounded, frames, outlet};
-
-/// The answer of a single call, if there is room for its value among the buffers. One that has a value has changed nothing.
-fn held<T>(
-    holding: &Holding,
-    answer: T,
-    value: impl FnOnce(&T) -> &Option<Bytes>,
-) -> Result<Response<T>, Status> {
-    if let Some(value) = value(&answer) {
-        holding.hold_answer(value.len())?;
-    }
-    Ok(Response::new(answer))
-}
 
 #[tonic::async_trait]
 impl v1::kv_server::Kv for Proxy {
@@ -38,7 +25,7 @@ impl v1::kv_server::Kv for Proxy {
         let deadline = bounded(time_left(&request));
         let holding = Holding::of(request.extensions());
         let answer = self.dispatcher.get(request.into_inner(), deadline).await?;
-        held(&holding, answer, |answer| &answer.value)
+        Ok(Response::new(holding.with_value(answer, |answer| &answer.value)?))
     }
 
     async fn put(
@@ -48,7 +35,7 @@ impl v1::kv_server::Kv for Proxy {
         let deadline = bounded(time_left(&request));
         let holding = Holding::of(request.extensions());
         let answer = self.dispatcher.put(request.into_inner(), deadline).await?;
-        held(&holding, answer, |answer| &answer.current)
+        Ok(Response::new(holding.with_value(answer, |answer| &answer.current)?))
     }
 
     async fn delete(
@@ -58,7 +45,7 @@ impl v1::kv_server::Kv for Proxy {
         let deadline = bounded(time_left(&request));
         let holding = Holding::of(request.extensions());
         let answer = self.dispatcher.delete(request.into_inner(), deadline).await?;
-        held(&holding, answer, |answer| &answer.current)
+        Ok(Response::new(holding.with_value(answer, |answer| &answer.current)?))
     }
 
     async fn delete_range(

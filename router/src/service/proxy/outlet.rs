@@ -4,11 +4,9 @@
 //! one that has to wait counts together with what its server sends ahead meanwhile; beyond the share of the caller's
 //! connection the answer is refused, and nothing behind it is passed on.
 
-use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::stream::{Stream, StreamExt as _};
 use prost::Message;
 use tokio::sync::mpsc::{Permit, Sender, channel};
@@ -17,6 +15,7 @@ use tonic::Status;
 use vmemkv_proto::ApiError;
 use vmemkv_proto::limits::ANSWER_WINDOW_BYTES;
 use vmemkv_secure::Holding;
+use vmemkv_secure::unwind::feed;
 
 /// A shorter wait counts for nothing: a thousand watchers that hear of one change all wait for a moment.
 const GRACE: Duration = Duration::from_millis(100);
@@ -59,7 +58,7 @@ pub(super) fn relay<T: Message + 'static>(
     answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> ReceiverStream<Result<T, Status>> {
     let (out, relayed) = channel(1);
-    vmemkv_trace::spawn(async move {
+    spawn_for(out, |out| async move {
         let all = async {
             let mut answers = pin!(answers);
             while let Some(answer) = answers.next().await {
@@ -67,17 +66,20 @@ pub(super) fn relay<T: Message + 'static>(
             }
             Ok::<_, Status>(())
         };
-        let status = match unless_gone(&out, AssertUnwindSafe(all).catch_unwind()).await {
-            None | Some(Ok(Ok(()))) => return,
-            Some(Ok(Err(status))) => status,
-            // Or the stream would end as if it were whole.
-            Some(Err(_)) => {
-                ApiError::internal("the call failed; the router's log says more").into()
-            }
-        };
-        send_last(out, status).await;
+        if let Some(Err(status)) = unless_gone(&out, all).await {
+            send_last(out, status).await;
+        }
     });
     ReceiverStream::new(relayed)
+}
+
+/// Begins a task that [feeds](feed) a stream.
+pub(super) fn spawn_for<T, W>(out: Outlet<T>, work: impl FnOnce(Outlet<T>) -> W)
+where
+    T: Send + 'static,
+    W: Future<Output = ()> + Send + 'static,
+{
+    vmemkv_trace::spawn(feed(work(out.clone()), out));
 }
 
 /// What work for a stream gives, unless nobody listens any more: then it ends.

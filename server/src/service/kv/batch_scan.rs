@@ -15,10 +15,10 @@ use tonic::{Status, Streaming};
 use vmemkv_proto::check::invalid;
 use vmemkv_proto::convert::Scan;
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::unwind::feed;
 use vmemkv_secure::{Access, Role};
 
 use super::caller::{Caller, Stop};
-use super::pipeline::guarded;
 use super::scan::ScanRun;
 
 /// Messages that wait for the transport, of all scans together.
@@ -32,7 +32,7 @@ pub(super) fn serve(
     requests: Streaming<v1::BatchScanRequest>,
 ) -> ReceiverStream<Result<v1::BatchScanResponse, Status>> {
     let (out, parts) = mpsc::channel(MESSAGES_WAITING);
-    vmemkv_trace::spawn(guarded(read_requests(caller, requests, out.clone()), out));
+    vmemkv_trace::spawn(feed(read_requests(caller, requests, out.clone()), out));
     ReceiverStream::new(parts)
 }
 
@@ -68,7 +68,7 @@ async fn read_requests(caller: Caller, mut requests: Streaming<v1::BatchScanRequ
                         drop(place);
                     }
                 };
-                vmemkv_trace::spawn(guarded(scan, out.clone()));
+                vmemkv_trace::spawn(feed(scan, out.clone()));
             }
             Ok(Ok(None)) => return,
             Ok(Err(status)) => {

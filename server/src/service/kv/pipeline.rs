@@ -7,17 +7,17 @@
 //! INTERNAL.
 
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use futures::{FutureExt as _, Stream, poll};
+use futures::{Stream, poll};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tonic::{Status, Streaming};
 use vmemkv_proto::ApiError;
 use vmemkv_secure::Role;
+use vmemkv_secure::unwind::{caught, feed, feed_frames};
 
 use super::caller::{Caller, Stop};
 
@@ -74,7 +74,7 @@ where
     Rest: Future<Output = ()> + Send + 'static,
 {
     let (order, answers) = mpsc::channel(caller.node.config.limits.frames_in_flight);
-    vmemkv_trace::spawn(read_frames(caller, frames, begin, order));
+    vmemkv_trace::spawn(feed_frames(read_frames(caller, frames, begin, order.clone()), order));
     Ordered { frames: answers, current: None }
 }
 
@@ -132,7 +132,7 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
             Err(Stop::Failed(error)) => return caller.fail(&out, &error).await,
         }
         let first = begin(caller.clone(), frame, out.clone());
-        match AssertUnwindSafe(first).catch_unwind().await {
+        match caught(first).await {
             Ok(Ok(rest)) => {
                 let (node, held) = (Arc::clone(&caller.node), Asked::IS_KEPT.then_some(held));
                 let timed = async move {
@@ -140,7 +140,7 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
                     drop(held);
                     node.metrics.latency.count(began.elapsed());
                 };
-                let mut work = Box::pin(guarded(timed, out));
+                let mut work = Box::pin(feed(timed, out));
                 // Most of what is read is in memory: to begin a task for it would take longer.
                 if poll!(&mut work).is_pending() {
                     vmemkv_trace::spawn(work);
@@ -148,7 +148,7 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
             }
             Ok(Err(Stop::Gone)) => return caller.count_gone(),
             Ok(Err(Stop::Failed(error))) => return caller.fail(&out, &error).await,
-            Err(_) => return send_panic(&out).await,
+            Err(error) => return drop(out.send(Err(error.into())).await),
         }
     }
 }
@@ -159,17 +159,4 @@ async fn pace<F: Frame>(caller: &Caller, frame: &F) {
     // Who may not have a key uses up nothing of those who may.
     let allowed = frame.keys().filter(|key| caller.access.key(F::ROLE, key).is_ok());
     caller.node.rates.frame(&allowed).wait().await;
-}
-
-/// Runs `work`; if it panics, the stream behind `out` ends with an error, not in silence.
-pub(super) async fn guarded<T>(work: impl Future<Output = ()>, out: Sender<Result<T, Status>>) {
-    if AssertUnwindSafe(work).catch_unwind().await.is_err() {
-        send_panic(&out).await;
-    }
-}
-
-async fn send_panic<T>(out: &Sender<Result<T, Status>>) {
-    tracing::error!("work for a stream panicked");
-    let error = ApiError::internal("the call failed; the server's log says more");
-    let _ = out.send(Err(error.to_status())).await;
 }

@@ -15,10 +15,10 @@ use vmemkv_engine::{KeyRange as EngineRange, ScanChunk, ScanOptions};
 use vmemkv_proto::convert::{KeyRange, Scan};
 use vmemkv_proto::limits::{ANSWER_TARGET_BYTES, ENTRY_OVERHEAD_BYTES};
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::unwind::feed;
 use vmemkv_trace::Timed;
 
 use super::caller::{Caller, Stop};
-use super::pipeline::guarded;
 use super::read;
 use crate::io_pool::Class;
 
@@ -38,7 +38,7 @@ pub(super) fn serve(
     // A wrong route is told at once, before the stream begins.
     caller.node.ownership.admit_range(&scan.range, scan.route.as_ref())?;
     let (out, parts) = mpsc::channel(MESSAGES_WAITING);
-    vmemkv_trace::spawn(guarded(
+    vmemkv_trace::spawn(feed(
         {
             let out = out.clone();
             async move {

@@ -26,9 +26,9 @@ use vmemkv_proto::convert::{KeyRange, WatchPosition, WatchToken};
 use vmemkv_proto::limits::{ANSWER_TARGET_BYTES, ENTRY_OVERHEAD_BYTES, MAX_WATCH_PARTS};
 use vmemkv_proto::v1::watch_event::Kind;
 use vmemkv_proto::{ApiError, ErrorKind, v1};
+use vmemkv_secure::unwind::feed;
 
 use super::caller::{Caller, Stop};
-use super::pipeline::guarded;
 use super::refused;
 use super::scan::engine_range;
 use crate::engine_error::{self, Effect};
@@ -75,7 +75,7 @@ pub(super) fn serve(
             }
         }
     };
-    vmemkv_trace::spawn(guarded(work, out));
+    vmemkv_trace::spawn(feed(work, out));
     Ok(ReceiverStream::new(answers))
 }
 
