@@ -5,38 +5,51 @@
 
 use std::panic::AssertUnwindSafe;
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use vmemkv_proto::ApiError;
 
 /// What `work` gives, or INTERNAL if it panics.
-pub async fn caught<T>(work: impl Future<Output = T>) -> Result<T, ApiError> {
-    AssertUnwindSafe(work).catch_unwind().await.map_err(|_| {
-        tracing::error!("work for a stream has panicked");
+// Combinators, here and below: an `async fn` keeps its argument twice, and there is such work for each frame.
+pub fn caught<T>(work: impl Future<Output = T>) -> impl Future<Output = Result<T, ApiError>> {
+    AssertUnwindSafe(work).catch_unwind().map_err(|_| {
+        tracing::error!("a task has panicked");
         ApiError::internal("the call failed; the log of the process that served it says more")
     })
 }
 
 /// Does `work`, which feeds `out`.
-pub async fn feed<T, E: From<ApiError>>(work: impl Future<Output = ()>, out: Sender<Result<T, E>>) {
-    if let Err(error) = caught(work).await {
-        // Nobody may listen any more.
-        let _ = out.send(Err(error.into())).await;
-    }
+pub fn feed<T, E: From<ApiError>>(
+    work: impl Future<Output = ()>,
+    out: Sender<Result<T, E>>,
+) -> impl Future<Output = ()> {
+    or_last(work, out, |error| Err(error.into()))
 }
 
 /// Does `work`, which feeds `order` with a channel of answers for each frame of a stream.
-pub async fn feed_frames<T, E: From<ApiError>>(
+pub fn feed_frames<T, E: From<ApiError>>(
     work: impl Future<Output = ()>,
     order: Sender<Receiver<Result<T, E>>>,
-) {
-    if let Err(error) = caught(work).await {
-        let (out, last) = channel(1);
+) -> impl Future<Output = ()> {
+    or_last(work, order, |error| {
+        let (out, answers) = channel(1);
         // The channel is new, so there is room.
         let _ = out.try_send(Err(error.into()));
-        drop(out);
-        let _ = order.send(last).await;
-    }
+        answers
+    })
+}
+
+fn or_last<M>(
+    work: impl Future<Output = ()>,
+    out: Sender<M>,
+    last: fn(ApiError) -> M,
+) -> impl Future<Output = ()> {
+    caught(work).then(move |ended| async move {
+        if let Err(error) = ended {
+            // Nobody may listen any more.
+            let _ = out.send(last(error)).await;
+        }
+    })
 }
 
 #[cfg(test)]
@@ -65,6 +78,14 @@ mod tests {
             tokio::spawn(feed(work, out));
             assert_eq!(all(answers).await, wanted);
         }
+    }
+
+    #[test]
+    fn work_is_kept_once() {
+        let (out, _) = channel::<Result<u8, Status>>(1);
+        let large = [0_u8; 4096];
+        let fed = feed(std::future::ready(large).map(drop), out);
+        assert!(size_of_val(&fed) < 2 * large.len());
     }
 
     #[tokio::test]

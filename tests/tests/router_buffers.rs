@@ -231,7 +231,7 @@ async fn watches_that_were_shed_miss_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_of_single_calls_count_until_they_are_taken() -> Result<()> {
+async fn single_gets_whose_values_are_not_taken_are_shed_too() -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
     let pair = start(folder.path(), LEAST).await?;

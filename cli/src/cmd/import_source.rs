@@ -14,6 +14,7 @@ use std::time::SystemTime;
 
 use futures::stream::{self, Stream, StreamExt as _};
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinError;
 use vmemkv_client::Operation;
 
 use crate::transfer::{FormatArgs, LineError, Record, Records, Start, now_ms, put_options};
@@ -117,10 +118,18 @@ pub(super) fn operations(
 ) -> impl Stream<Item = Operation> + Send + 'static + use<> {
     let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
     let reader = Arc::clone(flow);
-    tokio::task::spawn_blocking(move || read(input, format, start, &reader, &sender));
+    let reading = tokio::task::spawn_blocking(move || read(input, format, start, &reader, &sender));
     let flow = Arc::clone(flow);
-    let chunks =
-        stream::unfold(receiver, |mut chunks| async { chunks.recv().await.map(|c| (c, chunks)) });
+    let chunks = stream::unfold((receiver, reading), |(mut chunks, reading)| async move {
+        if let Some(chunk) = chunks.recv().await {
+            return Some((chunk, (chunks, reading)));
+        }
+        // A panic of the reader must not pass for the end of the input.
+        match reading.await.map_err(JoinError::try_into_panic) {
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            _ => None,
+        }
+    });
     chunks.flat_map(stream::iter).filter_map(move |(record, next)| {
         let flow = Arc::clone(&flow);
         async move {
@@ -203,6 +212,19 @@ mod tests {
         let second = flow.answered().unwrap();
         assert_eq!((second.line, second.next), (3, Start { offset: 49, lines: 3 }));
         assert_eq!(flow.broken_line().unwrap().line, 4);
+    }
+
+    #[tokio::test]
+    #[should_panic(expected = "in the middle")]
+    async fn a_panic_of_the_reader_is_not_the_end_of_the_input() {
+        struct Panics;
+        impl Read for Panics {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                panic!("in the middle")
+            }
+        }
+        let input: Input = BufReader::new(Box::new(Panics));
+        operations(input, FormatArgs::default(), Start::default(), &Flow::new(1)).count().await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

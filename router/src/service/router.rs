@@ -15,6 +15,7 @@ use vmemkv_proto::convert::KeyRange;
 use vmemkv_proto::v1::router_server::Router;
 use vmemkv_proto::v1::watch_shard_map_response::Kind;
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::unwind::feed;
 
 use crate::local_state::{Changes, LocalState, MapSlice, chunks};
 use crate::map_view::MapView;
@@ -73,9 +74,9 @@ impl Router for RouterService {
             state: self.state.clone(),
             cluster_id,
             version: if same { request.from_version } else { 0 },
-            sender,
+            sender: sender.clone(),
         };
-        tokio::spawn(watcher.run(self.stopping.clone()));
+        tokio::spawn(feed(watcher.run(self.stopping.clone()), sender));
         Ok(Response::new(ReceiverStream::new(receiver).boxed()))
     }
 

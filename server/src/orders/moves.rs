@@ -19,6 +19,7 @@ use vmemkv_engine::{Engine, InstanceInfo, InstanceState, KeyRange, MoveId, Shard
 use vmemkv_proto::ApiError;
 use vmemkv_proto::internal::v1 as internal;
 use vmemkv_proto::internal::v1::get_move_response::Phase;
+use vmemkv_secure::unwind::caught;
 
 use self::import::end_import;
 pub(crate) use self::import::{Answers, import_shard, prepare_import};
@@ -209,7 +210,13 @@ pub(crate) fn start(node: &Arc<Node>, order: internal::StartMoveRequest) -> Resu
         ended: CancellationToken::new(),
     });
     jobs.insert(order.shard_id, Arc::clone(&job));
-    tokio::spawn(copy::run(Arc::clone(node), job, seals));
+    let copied = caught(copy::run(Arc::clone(node), Arc::clone(&job), seals));
+    tokio::spawn(async move {
+        if copied.await.is_err() {
+            job.fail("the source has panicked; its log says more".to_owned());
+        }
+        job.ended.cancel();
+    });
     Ok(())
 }
 

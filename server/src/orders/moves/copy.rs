@@ -82,7 +82,6 @@ pub(super) async fn run(
     if let Err(End::Failed(reason)) = ended {
         job.fail(reason);
     }
-    job.ended.cancel();
 }
 
 struct Copy<'a> {

@@ -20,6 +20,7 @@ use vmemkv_proto::internal::v1::import_shard_request::{Header, Piece};
 use vmemkv_proto::internal::v1::import_shard_response::{Answer as Told, Ready};
 use vmemkv_proto::v1::Shard;
 use vmemkv_proto::{ApiError, ErrorKind as ApiKind};
+use vmemkv_secure::unwind::feed;
 
 use super::late;
 use crate::engine_error::{self, Effect};
@@ -96,7 +97,8 @@ pub(crate) fn import_shard(
     pieces: Streaming<internal::ImportShardRequest>,
 ) -> Answers {
     let (out, answers) = mpsc::channel(2);
-    tokio::spawn(async move {
+    let fed = out.clone();
+    let work = async move {
         let stopping = node.stopping.clone();
         let taken = tokio::select! {
             taken = take(&node, pieces, &out) => taken,
@@ -107,7 +109,8 @@ pub(crate) fn import_shard(
             // Nobody hears it any more: the source has gone.
             let _ = out.send(Err(error.to_status())).await;
         }
-    });
+    };
+    tokio::spawn(feed(work, fed));
     ReceiverStream::new(answers)
 }
 

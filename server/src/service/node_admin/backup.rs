@@ -14,6 +14,7 @@ use tonic::Status;
 use vmemkv_engine::{BackupOptions, BackupPart, BackupState, Engine, Error, ErrorKind};
 use vmemkv_proto::check::invalid;
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::unwind::feed;
 
 use crate::engine_error::{self, Effect};
 use crate::io_pool::Class;
@@ -46,8 +47,8 @@ pub(super) fn serve(
     };
     let options = BackupOptions { older, bytes_per_second: request.bytes_per_second };
     let (out, parts) = mpsc::channel(MESSAGES_WAITING);
-    let node = Arc::clone(node);
-    tokio::spawn(async move {
+    let (node, fed) = (Arc::clone(node), out.clone());
+    let work = async move {
         let (here, to) = (Arc::clone(&node), out.clone());
         let job = move || {
             let result = copy(&engine, &options, &here, &to);
@@ -65,7 +66,8 @@ pub(super) fn serve(
         };
         // Nobody may be there any more.
         let _ = out.send(last).await;
-    });
+    };
+    tokio::spawn(feed(work, fed));
     Ok(ReceiverStream::new(parts))
 }
 
