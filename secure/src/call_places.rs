@@ -10,12 +10,15 @@ use vmemkv_proto::{ApiError, ErrorKind};
 
 /// How long a caller should wait when all places are taken.
 const RETRY_AFTER_MS: u64 = 100;
+/// Most streams of reflection. They need no token, and one that is not read holds a whole window of questions, a MiB,
+/// outside of the [buffers](crate::Buffers).
+const MOST_REFLECTIONS: usize = 128;
 
 /// The places of one port; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct CallPlaces {
     /// By [`Kind`].
-    free: Arc<[Arc<Semaphore>; 5]>,
+    free: Arc<[Arc<Semaphore>; Kind::ALL.len()]>,
     count: usize,
 }
 
@@ -32,8 +35,9 @@ enum Kind {
     Batches,
     /// Watches wait for changes, and scans for whoever reads them.
     Lasting,
-    /// Streams of health and reflection, which need no token.
+    /// Watches of health, which need no token.
     Anonymous,
+    Reflection,
     /// Of operators, routers and servers.
     Cluster,
 }
@@ -42,15 +46,17 @@ impl CallPlaces {
     /// With `count` places for each kind of call.
     pub fn new(count: usize) -> Self {
         let count = count.min(Semaphore::MAX_PERMITS);
-        Self { free: Arc::new(std::array::from_fn(|_| Arc::new(Semaphore::new(count)))), count }
+        let free = Kind::ALL.map(|kind| Arc::new(Semaphore::new(kind.places(count))));
+        Self { free: Arc::new(free), count }
     }
 
     /// A place for a call of the method at `path`; RESOURCE_EXHAUSTED if there is none.
     pub fn take(&self, path: &str) -> Result<CallPlace, ApiError> {
         let Some(kind) = Kind::of(path) else { return Ok(CallPlace { _taken: None }) };
         let taken = Arc::clone(&self.free[kind as usize]).try_acquire_owned().map_err(|_| {
-            let (count, what) = (self.count, kind.name());
-            let message = format!("{count} {what} are open, which is max_concurrent_calls");
+            let (count, what) = (kind.places(self.count), kind.name());
+            let limit = if count == self.count { "max_concurrent_calls" } else { "the most" };
+            let message = format!("{count} {what} are open, which is {limit}");
             ApiError::new(ErrorKind::ResourceExhausted, message)
                 .with_not_applied()
                 .with_retry_after_ms(RETRY_AFTER_MS)
@@ -60,6 +66,20 @@ impl CallPlaces {
 }
 
 impl Kind {
+    const ALL: [Self; 6] = [
+        Self::Single,
+        Self::Batches,
+        Self::Lasting,
+        Self::Anonymous,
+        Self::Reflection,
+        Self::Cluster,
+    ];
+
+    /// How many calls of it may be under way, if the setting is `count`.
+    fn places(self, count: usize) -> usize {
+        if matches!(self, Self::Reflection) { count.min(MOST_REFLECTIONS) } else { count }
+    }
+
     fn of(path: &str) -> Option<Self> {
         let of_clients =
             path.strip_prefix("/vmemkv.v1.Kv/").or_else(|| path.strip_prefix("/vmemkv.v1.Router/"));
@@ -71,6 +91,7 @@ impl Kind {
             Some(_) => Self::Single,
             None if path == "/grpc.health.v1.Health/Check" => return None,
             None if path.starts_with("/vmemkv.") => Self::Cluster,
+            None if path.starts_with("/grpc.reflection.") => Self::Reflection,
             None => Self::Anonymous,
         })
     }
@@ -80,7 +101,8 @@ impl Kind {
             Self::Single => "single calls",
             Self::Batches => "streams of batches",
             Self::Lasting => "watches and scans",
-            Self::Anonymous => "streams of health and reflection",
+            Self::Anonymous => "watches of health",
+            Self::Reflection => "streams of reflection",
             Self::Cluster => "calls of operators and peers",
         }
     }
@@ -97,14 +119,27 @@ mod tests {
             ["/vmemkv.v1.Kv/Get", "/vmemkv.v1.Router/Locate"],
             ["/vmemkv.v1.Kv/BatchGet", "/vmemkv.v1.Kv/BatchPut"],
             ["/vmemkv.v1.Kv/BatchScan", "/vmemkv.v1.Router/WatchShardMap"],
-            ["/grpc.health.v1.Health/Watch", "/grpc.reflection.v1.ServerReflection/Any"],
+            ["/grpc.health.v1.Health/Watch", "/else"],
+            [
+                "/grpc.reflection.v1.ServerReflection/A",
+                "/grpc.reflection.v1alpha.ServerReflection/B",
+            ],
             ["/vmemkv.v1.Admin/Status", "/vmemkv.internal.v1.Control/Heartbeat"],
             ["/grpc.health.v1.Health/Check"; 2],
         ];
         let held = kinds.map(|[first, _]| places.take(first).unwrap());
         let are_shed = || kinds.map(|[_, second]| places.take(second).is_err());
-        assert_eq!(are_shed(), [true, true, true, true, true, false]);
+        assert_eq!(are_shed(), [true, true, true, true, true, true, false]);
         drop(held);
-        assert_eq!(are_shed(), [false; 6]);
+        assert_eq!(are_shed(), [false; 7]);
+    }
+
+    #[test]
+    fn reflection_has_few_places_whatever_the_setting() {
+        let places = CallPlaces::new(16_384);
+        let take = || places.take("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo");
+        let held: Vec<_> = std::iter::from_fn(|| take().ok()).collect();
+        assert_eq!(held.len(), MOST_REFLECTIONS);
+        assert!(!take().unwrap_err().message.contains("max_concurrent_calls"));
     }
 }

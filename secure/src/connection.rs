@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 use tonic::transport::server::Connected;
 
-use crate::guard::Caller;
+use crate::guard::{Caller, Load};
+use crate::places::Place;
 use crate::quiet::Quiet;
 use crate::wire::Door;
 
@@ -34,7 +34,7 @@ pub struct Connection {
     caller: Caller,
     quiet: Quiet,
     /// Given back at the end; a refused one has none.
-    _place: Option<OwnedSemaphorePermit>,
+    place: Option<Place>,
 }
 
 enum State {
@@ -51,9 +51,9 @@ struct Greeting {
 
 impl Connection {
     /// In clear text.
-    pub(crate) fn clear(door: Door, stream: TcpStream, place: OwnedSemaphorePermit) -> Self {
-        let caller = caller(&stream, true);
-        Self { caller, state: State::Clear(stream), quiet: Quiet::of(door), _place: Some(place) }
+    pub(crate) fn clear(door: Door, stream: TcpStream, place: Place) -> Self {
+        let caller = caller(&stream, true, Arc::clone(&place.load));
+        Self { caller, state: State::Clear(stream), quiet: Quiet::of(door), place: Some(place) }
     }
 
     /// By TLS; call it within a runtime.
@@ -61,20 +61,20 @@ impl Connection {
         door: Door,
         stream: TcpStream,
         config: Arc<ServerConfig>,
-        place: OwnedSemaphorePermit,
+        place: Place,
     ) -> Self {
-        let caller = caller(&stream, false);
+        let caller = caller(&stream, false, Arc::clone(&place.load));
         let accept = TlsAcceptor::from(config).accept(stream);
         let late = Box::pin(tokio::time::sleep(GREETING));
         let state = State::Greeting(Box::new(Greeting { accept, late }));
-        Self { caller, state, quiet: Quiet::of(door), _place: Some(place) }
+        Self { caller, state, quiet: Quiet::of(door), place: Some(place) }
     }
 
     /// Refuses whoever it is: there is no place, or the port must not be served in clear text, and cannot be
     /// otherwise.
     pub(crate) fn refused(door: Door, stream: &TcpStream) -> Self {
-        let (caller, quiet) = (caller(stream, false), Quiet::of(door));
-        Self { caller, state: State::Refused, quiet, _place: None }
+        let (caller, quiet) = (caller(stream, false, Arc::default()), Quiet::of(door));
+        Self { caller, state: State::Refused, quiet, place: None }
     }
 
     /// What an operation says; one that waits for too long is the last.
@@ -93,8 +93,17 @@ impl Connection {
         Poll::Ready(Err(error))
     }
 
-    /// Agrees on TLS, if that is still to be done.
-    fn poll_greeting(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Ends a connection that has lost its place.
+    fn give_way(&mut self, cx: &mut Context<'_>) {
+        if self.place.as_mut().is_some_and(|place| place.is_lost(cx)) {
+            tracing::debug!(peer = ?self.caller.tcp.remote_addr, "a connection gives way");
+            (self.state, self.place) = (State::Refused, None);
+        }
+    }
+
+    /// Before each read and write: gives way, or agrees on TLS, if that is still to be done.
+    fn poll_usable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.give_way(cx);
         let State::Greeting(greeting) = &mut self.state else { return Poll::Ready(Ok(())) };
         let outcome = match Pin::new(&mut greeting.accept).poll(cx) {
             Poll::Ready(outcome) => outcome,
@@ -125,9 +134,9 @@ impl Connection {
     }
 }
 
-fn caller(stream: &TcpStream, trusted: bool) -> Caller {
+fn caller(stream: &TcpStream, trusted: bool, load: Arc<Load>) -> Caller {
     let trusted = Arc::new(AtomicBool::new(trusted));
-    Caller { tcp: stream.connect_info(), trusted, load: Arc::default() }
+    Caller { tcp: stream.connect_info(), trusted, load }
 }
 
 fn refused() -> io::Error {
@@ -140,7 +149,7 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.poll_greeting(cx))?;
+        ready!(self.poll_usable(cx))?;
         let before = buf.filled().len();
         let outcome = match &mut self.state {
             State::Clear(stream) => Pin::new(stream).poll_read(cx, buf),
@@ -158,7 +167,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_greeting(cx))?;
+        ready!(self.poll_usable(cx))?;
         let outcome = match &mut self.state {
             State::Clear(stream) => Pin::new(stream).poll_write(cx, buf),
             State::Secure(stream) => Pin::new(stream).poll_write(cx, buf),
@@ -175,7 +184,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_greeting(cx))?;
+        ready!(self.poll_usable(cx))?;
         let outcome = match &mut self.state {
             State::Clear(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
             State::Secure(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
@@ -196,7 +205,7 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_greeting(cx))?;
+        ready!(self.poll_usable(cx))?;
         match &mut self.state {
             State::Clear(stream) => Pin::new(stream).poll_flush(cx),
             State::Secure(stream) => Pin::new(stream).poll_flush(cx),
@@ -205,6 +214,7 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.give_way(cx);
         match &mut self.state {
             State::Clear(stream) => Pin::new(stream).poll_shutdown(cx),
             State::Secure(stream) => Pin::new(stream).poll_shutdown(cx),

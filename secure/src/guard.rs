@@ -41,12 +41,22 @@ pub struct Load {
     pub bytes: AtomicU64,
     /// The number of its last read from the disk among those of all connections; 0: it has had none.
     pub last_cold_read: AtomicU64,
+    /// A call that needs a token has been let in, with one or at a port that asks for none.
+    pub(crate) is_known: AtomicBool,
 }
 
 impl Caller {
     /// Where the caller of a request is, by the request's extensions.
     pub fn address(extensions: &Extensions) -> Option<SocketAddr> {
         extensions.get::<Self>()?.tcp.remote_addr()
+    }
+
+    /// From now on the connection of a request keeps its [place](crate::places).
+    #[cfg(feature = "tokens")]
+    pub(crate) fn becomes_known(extensions: &Extensions) {
+        if let Some(caller) = extensions.get::<Self>() {
+            caller.load.is_known.store(true, Ordering::Relaxed);
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use vmemkv_proto::convert::KeyRange;
 use vmemkv_proto::{ApiError, ErrorKind};
 
 use crate::access::{Access, refusal};
+use crate::guard::Caller;
 use crate::revocable::{Asked, Revocable};
 use crate::rights::Role;
 use crate::token::SCHEME;
@@ -109,13 +110,17 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let Some(tokens) = &self.judge.0 else { return Either::Left(self.inner.call(request)) };
         let needs = Needs::of(request.uri().path());
         if needs == Needs::Nothing {
             return Either::Left(self.inner.call(request));
         }
+        let Some(tokens) = &self.judge.0 else {
+            Caller::becomes_known(request.extensions());
+            return Either::Left(self.inner.call(request));
+        };
         match tokens.admit(request.headers(), needs) {
             Ok(holder) => {
+                Caller::becomes_known(request.extensions());
                 request.headers_mut().remove(AUTHORIZATION);
                 request.extensions_mut().insert(Access::of_holder(Arc::clone(&holder)));
                 let sender = Arc::clone(&holder);

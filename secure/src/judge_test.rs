@@ -3,6 +3,8 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,11 +14,12 @@ use tempfile::TempDir;
 use tonic::body::Body;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Request, Response};
+use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 use tower::{Layer as _, ServiceExt as _};
 use vmemkv_proto::ApiError;
 
-use crate::{Access, AuthSettings, Role, Wire, new_token, sha256_of};
+use crate::{Access, AuthSettings, Caller, Role, Wire, new_token, sha256_of};
 
 /// A file of tokens, and the one of a process.
 struct Files {
@@ -131,6 +134,25 @@ async fn methods_ask_for_the_role_they_need() {
     // Without tokens nobody is asked for one.
     let open = call(&Wire::default(), "/vmemkv.v1.Admin/MoveShard", None).await.unwrap();
     assert!(open.extensions().get::<Access>().unwrap().is_open());
+}
+
+#[tokio::test]
+async fn only_a_call_that_was_let_in_makes_its_connection_known() {
+    let (guarded, open) = (Files::new(&[]), Wire::default());
+    for (wire, path, token, is_known) in [
+        (&guarded.wire(), "/vmemkv.v1.Kv/Get", "the-cluster", true),
+        (&guarded.wire(), "/vmemkv.v1.Kv/Get", "wrong", false),
+        (&guarded.wire(), "/grpc.health.v1.Health/Watch", "", false),
+        (&open, "/vmemkv.v1.Kv/Get", "", true),
+    ] {
+        let tcp = TcpConnectInfo { local_addr: None, remote_addr: None };
+        let caller = Caller { tcp, trusted: Arc::default(), load: Arc::default() };
+        let request = Request::post(path).header(AUTHORIZATION, format!("Bearer {token}"));
+        let request = request.extension(caller.clone()).body(Body::empty()).unwrap();
+        let service = tower::service_fn(|_| async { Ok::<_, Infallible>(Response::default()) });
+        wire.judge().layer(service).oneshot(request).await.unwrap();
+        assert_eq!(caller.load.is_known.load(Ordering::Relaxed), is_known, "{path} {token}");
+    }
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The processes: starting, ports, settings, the environment of a pod, ending.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -55,11 +55,30 @@ fn dev_says_where_it_is_and_keeps_the_data() {
 /// With the usual 1,024 open files a server could hold no more than 60 GiB.
 #[test]
 fn a_server_may_have_more_files_open_than_its_shell() {
-    let service = Service::start_with_open_files(300);
+    let service = Service::start_under("-Sn 300");
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", service.ready["pid"])).unwrap();
     let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
     let [soft, hard] = [3, 4].map(|at| line.split_whitespace().nth(at).unwrap());
     assert!(soft == hard && soft != "300", "{line}");
+    service.stop();
+}
+
+/// A slow loris who knows the first words of HTTP/2.
+#[test]
+fn connections_that_ask_for_nothing_keep_out_no_caller() {
+    // A quarter of them is for clients.
+    let service = Service::start_under("-n 1024");
+    service.run_until_ok(&["put", "key", "1"]).ok();
+    let greet = |_| {
+        let mut stream = TcpStream::connect(service.address("server")).unwrap();
+        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        stream.read_exact(&mut [0]).expect("a newcomer is refused");
+        stream
+    };
+    let mut idle: Vec<_> = (0..300).map(greet).collect();
+    service.run(&["put", "key", "2"]).ok();
+    idle[0].read_to_end(&mut Vec::new()).expect("the oldest is not closed");
     service.stop();
 }
 

@@ -32,10 +32,10 @@ impl Service {
         Self::start_by(vmemkv(), dir, arguments)
     }
 
-    /// Started by a shell that allows so many open files at first.
-    pub(crate) fn start_with_open_files(soft_limit: u32) -> Self {
+    /// Started by a shell that has set a limit: these are the arguments of `ulimit`.
+    pub(crate) fn start_under(limit: &str) -> Self {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("ulimit -Sn {soft_limit} && exec \"$0\" \"$@\"")]);
+        shell.args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\"")]);
         shell.arg(env!("CARGO_BIN_EXE_vmemkv"));
         Self::start_by(shell, tempfile::tempdir().unwrap(), &[])
     }
