@@ -15,6 +15,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use bytes::Bytes;
+use tokio::sync::Notify;
 use tonic::body::Body;
 use tonic::codegen::http::{Extensions, Request};
 use vmemkv_proto::{ApiError, ErrorKind};
@@ -48,8 +49,10 @@ struct Call {
     connection: Arc<Load>,
     request_bytes: AtomicU64,
     answer_bytes: AtomicU64,
-    /// Of the largest request of a stream, beyond its own: the decoder keeps that memory until the end.
+    /// Of the largest request of a stream, beyond its own: the decoder keeps that memory as long as it lives.
     decoder_bytes: AtomicU64,
+    /// Told when no more of the answer is held than the call's own.
+    drained: Notify,
 }
 
 /// Bytes that a call holds until this is dropped.
@@ -105,6 +108,7 @@ impl Holding {
             request_bytes: 0.into(),
             answer_bytes: 0.into(),
             decoder_bytes: 0.into(),
+            drained: Notify::new(),
         }))
     }
 
@@ -127,6 +131,23 @@ impl Holding {
     /// The same for so much more of the answer, until it is [sent](Self::until_sent).
     pub fn hold_answer(&self, bytes: usize) -> Result<(), ApiError> {
         self.0.hold(&self.0.answer_bytes, bytes as u64)
+    }
+
+    /// So much of what was held of the answer will not be sent.
+    pub fn forgo_answer(&self, bytes: usize) {
+        self.0.sent(bytes);
+    }
+
+    /// Waits until the transport has written what is held of the answer.
+    pub async fn drained(&self) {
+        loop {
+            // Before the look: it hears of what is sent from now on.
+            let told = self.0.drained.notified();
+            if shared(self.0.answer_bytes.load(Relaxed)) == 0 {
+                return;
+            }
+            told.await;
+        }
     }
 
     /// The answer of a single call, if there is room for its value. One that has a value has changed nothing.
@@ -213,6 +234,13 @@ impl Call {
         let (Ok(before) | Err(before)) =
             self.answer_bytes.fetch_update(Acquire, Relaxed, |held| Some(less(held)));
         self.give_back(shared(before) - shared(less(before)));
+        if shared(before) > 0 && shared(less(before)) == 0 {
+            self.drained.notify_waiters();
+        }
+    }
+
+    fn forget_decoder(&self) {
+        self.give_back(self.decoder_bytes.swap(0, Relaxed));
     }
 
     /// Returns what the connection holds then.
@@ -266,6 +294,8 @@ impl Drop for Unsent {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     const MIB: usize = 1 << 20;
@@ -315,6 +345,23 @@ mod tests {
                 assert!(buffers.held_bytes.load(Relaxed) <= MIB as u64);
             }
         });
+        assert_eq!(buffers.held_bytes.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn a_call_is_drained_when_all_is_sent_or_forgone_and_its_decoder_counts_while_it_lives() {
+        let buffers = small();
+        let (request, call) = buffers.begin(Request::new(Body::new("frames".to_owned())));
+        call.hold_request(MIB).unwrap();
+        drop(call.take_request());
+        call.hold_answer(2 * MIB).unwrap();
+        let mut drained = Box::pin(call.drained());
+        drop(call.until_sent(vec![0; MIB].into()));
+        assert!(drained.as_mut().now_or_never().is_none());
+        call.forgo_answer(MIB);
+        assert!(drained.now_or_never().is_some());
+        assert_eq!(buffers.held_bytes.load(Relaxed), MIB as u64 - OWN_BYTES);
+        drop(request);
         assert_eq!(buffers.held_bytes.load(Relaxed), 0);
     }
 

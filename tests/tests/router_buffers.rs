@@ -7,12 +7,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::stream::{self, BoxStream, FuturesUnordered, StreamExt as _, TryStreamExt as _};
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 use vmemkv_client::Client;
+use vmemkv_proto::v1::batch_operation::Operation;
+use vmemkv_proto::v1::condition::Condition;
 use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_tests::{Pair, turn};
@@ -36,6 +39,8 @@ enum Kind {
     Scan,
     BatchScan,
     BatchGet,
+    /// Of conditions that meet the values.
+    BatchPut,
     Watch,
 }
 
@@ -59,8 +64,20 @@ async fn narrow(pair: &Pair) -> Result<KvClient<Channel>> {
     Ok(KvClient::new(endpoint.connect().await?))
 }
 
-fn key(number: usize) -> bytes::Bytes {
+/// The Rust client, with all its calls through the router.
+async fn through(pair: &Pair) -> Result<Client> {
+    let builder = Client::builder().address(pair.address()).through_proxy();
+    Ok(builder.deadline(PATIENCE).connect().await?)
+}
+
+fn key(number: usize) -> Bytes {
     format!("k{:05}", number % VALUES).into()
+}
+
+fn if_absent(number: usize) -> v1::BatchOperation {
+    let condition = Some(v1::Condition { condition: Some(Condition::IfAbsent(true)) });
+    let put = v1::PutOperation { key: key(number), condition, ..Default::default() };
+    v1::BatchOperation { operation: Some(Operation::Put(put)) }
 }
 
 /// Asks for all values, or watches for them.
@@ -83,6 +100,11 @@ async fn open(proxy: &mut KvClient<Channel>, kind: Kind) -> Result<Values> {
             let keys = (0..VALUES).map(key).collect();
             let frames = stream::iter([v1::BatchGetRequest { keys, ..Default::default() }]);
             proxy.batch_get(frames).await?.into_inner().map_ok(|part| part.results.len()).boxed()
+        }
+        Kind::BatchPut => {
+            let operations = (0..VALUES).map(if_absent).collect();
+            let frames = stream::iter([v1::BatchPutRequest { operations, ..Default::default() }]);
+            proxy.batch_put(frames).await?.into_inner().map_ok(|part| part.results.len()).boxed()
         }
         Kind::Watch => {
             let parts = proxy.watch(v1::WatchRequest::default()).await?.into_inner();
@@ -117,7 +139,7 @@ async fn until(pair: &Pair, figure: &str, wanted: impl Fn(u64) -> bool) -> Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_that_nobody_reads_get_a_share_of_a_router_and_no_more() -> Result<()> {
     let _turn = turn();
-    for kind in [Kind::Scan, Kind::BatchScan, Kind::BatchGet, Kind::Watch] {
+    for kind in [Kind::Scan, Kind::BatchScan, Kind::BatchGet, Kind::BatchPut, Kind::Watch] {
         let folder = vmemkv_tests::folder()?;
         let pair = start(folder.path(), LEAST).await?;
         let (mut proxy, before) = (narrow(&pair).await?, own_memory(pair.router.id())?);
@@ -140,6 +162,7 @@ async fn streams_that_nobody_reads_get_a_share_of_a_router_and_no_more() -> Resu
             ensure!(status.code() == Code::ResourceExhausted, "{kind:?}: {status}");
             let error = ApiError::from(status);
             ensure!(error.retry_after_ms.is_some(), "{error}");
+            ensure!(error.not_applied != matches!(kind, Kind::BatchPut), "{kind:?}: {error}");
             ensure!(error.message.contains("router.buffer_bytes"), "{error}");
         }
         until(&pair, "bytes", |held| held == 0).await?;
@@ -158,8 +181,7 @@ async fn streams_that_are_read_carry_more_than_their_share() -> Result<()> {
     let answers = proxy.batch_get(stream::iter((0..FRAMES).map(get))).await?.into_inner();
     ensure!(answers.try_fold(0, async |sum, part| Ok(sum + part.results.len())).await? == FRAMES);
 
-    let through = Client::builder().address(pair.address()).through_proxy();
-    let through = through.connect().await?;
+    let through = through(&pair).await?;
     fill(&through, FRAMES, MIB).await?;
     ensure!(through.scan(..).stream().try_fold(0, async |sum, _| Ok(sum + 1)).await? == FRAMES);
     until(&pair, "shed_total", |shed| shed == 0).await
@@ -192,13 +214,36 @@ async fn frames_of_the_largest_values_wait_for_each_other_and_are_not_shed() -> 
     Ok(())
 }
 
+/// It reads its frames in their order, so those that wait have to leave room for the first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rust_client_has_room_for_conditions_that_meet_the_largest_values() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let router = [("VMEMKV_ROUTER__BUFFER_BYTES", USUAL)];
+    let server = [("VMEMKV_SERVER__LIMITS__BUFFER_BYTES", LEAST)];
+    let pair = Pair::start(VMEMKV, folder.path(), &router, [&server, &server])?;
+    let direct = Client::builder().address(pair.address()).deadline(PATIENCE).connect().await?;
+    let keys = fill(&direct, 24, 8 * MIB).await?;
+    for (way, client) in [("direct", direct), ("through", through(&pair).await?)] {
+        // One in each frame, two, and all in one.
+        for bytes in [8 * MIB, 3 * MIB / 2, 1] {
+            let value = Bytes::from(vec![1; bytes]);
+            let put = |key| vmemkv_client::Operation::put_if_absent(key, value.clone());
+            for written in client.batch_put(keys.iter().map(put)).await {
+                let met = written.with_context(|| format!("{way}, {bytes} bytes"))?.current;
+                ensure!(met.is_some_and(|met| met.len() == 8 * MIB));
+            }
+        }
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scans_that_were_shed_go_on_where_they_were() -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
     let pair = start(folder.path(), LEAST).await?;
-    let through = Client::builder().address(pair.address()).through_proxy().deadline(PATIENCE);
-    let through = through.connect().await?;
+    let through = through(&pair).await?;
     let scan = async || {
         let mut entries = through.scan(..).stream().map_ok(|entry| entry.key);
         let mut keys = Vec::from_iter(entries.try_next().await?);
@@ -211,12 +256,52 @@ async fn scans_that_were_shed_go_on_where_they_were() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_of_a_batch_that_was_shed_says_where_to_go_on() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let pair = start(folder.path(), LEAST).await?;
+    let proxy = narrow(&pair).await?;
+    let scan_from = async |start| {
+        let scan = Some(v1::ScanRequest { start, ..Default::default() });
+        let scans = stream::iter([v1::BatchScanRequest { id: 1, scan }]);
+        proxy.clone().batch_scan(scans).await.map(tonic::Response::into_inner)
+    };
+    let unread = try_join_all((0..60).map(|_| scan_from(Bytes::new()))).await?;
+    until(&pair, "shed_total", |shed| shed >= 30).await?;
+
+    // All are read before any goes on: those that wait would leave it no room.
+    let firsts = try_join_all(unread.into_iter().map(keys_and_rest)).await?;
+    ensure!(firsts.iter().any(|(keys, rest)| !keys.is_empty() && rest.is_some()), "none halfway");
+    for (mut keys, rest) in firsts {
+        if let Some(start) = rest {
+            keys.extend(keys_and_rest(scan_from(start).await?).await?.0);
+        }
+        ensure!(keys.iter().cloned().eq((0..VALUES).map(key)), "{keys:?}");
+    }
+    Ok(())
+}
+
+/// The keys of the one scan of a batch, and where to go on if it was shed.
+async fn keys_and_rest(
+    mut parts: Streaming<v1::BatchScanResponse>,
+) -> Result<(Vec<Bytes>, Option<Bytes>)> {
+    let mut keys = Vec::new();
+    while let Some(part) = parts.message().await? {
+        keys.extend(part.entries.iter().map(|entry| Bytes::copy_from_slice(&entry.key)));
+        if let Some(error) = part.error.map(ApiError::from) {
+            ensure!(error.to_status().code() == Code::ResourceExhausted, "{error}");
+            return Ok((keys, Some(part.covered_to)));
+        }
+    }
+    Ok((keys, None))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watches_that_were_shed_miss_nothing() -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
     let pair = start(folder.path(), LEAST).await?;
-    let through = Client::builder().address(pair.address()).through_proxy().deadline(PATIENCE);
-    let through = through.connect().await?;
+    let through = through(&pair).await?;
     let watches = try_join_all((0..60).map(|_| through.watch(..))).await?;
     let written = fill(&pair.client().await?, VALUES, MIB).await?;
     until(&pair, "shed_total", |shed| shed > 0).await?;

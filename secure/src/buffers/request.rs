@@ -39,3 +39,10 @@ impl HttpBody for HeldRequest {
         self.body.is_end_stream()
     }
 }
+
+impl Drop for HeldRequest {
+    /// The decoder, which owns this, goes with it.
+    fn drop(&mut self) {
+        self.holding.0.forget_decoder();
+    }
+}

@@ -3,13 +3,17 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio_stream::once;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
+use vmemkv_proto::v1::batch_operation::Operation;
+use vmemkv_proto::v1::batch_put_result::Result::{Applied, Error};
+use vmemkv_proto::v1::condition::Condition;
 use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_server::PrefixRate;
 
-use crate::harness::{Fixture, eventually, fill, get, put, value};
+use crate::harness::{Fixture, eventually, fill, get, put, put_operation, value};
 
 const LIMIT_BYTES: u64 = 256 << 20;
 const MIB: usize = 1 << 20;
@@ -51,9 +55,17 @@ fn says_what_to_do(status: Status) {
     assert!(error.message.contains("limits.buffer_bytes"), "{error}");
 }
 
+/// A write that meets a value.
+fn if_absent(atomic: bool) -> v1::BatchPutRequest {
+    let condition = Some(v1::Condition { condition: Some(Condition::IfAbsent(true)) });
+    let put = v1::PutOperation { key: "k00000".into(), condition, ..Default::default() };
+    let operations = vec![v1::BatchOperation { operation: Some(Operation::Put(put)) }];
+    v1::BatchPutRequest { operations, atomic, ..Default::default() }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_answers_of_any_kind_are_shed_beyond_a_share() {
-    for kind in ["scan", "batch", "watch"] {
+    for kind in ["scan", "batch", "watch", "condition", "atomic"] {
         let fixture = small().await;
         let mut client = narrow(&fixture).await;
         let frame = v1::BatchGetRequest { keys: vec!["k00000".into(); 9], ..Default::default() };
@@ -63,7 +75,8 @@ async fn unread_answers_of_any_kind_are_shed_beyond_a_share() {
             unread.push(match kind {
                 "scan" => Box::new(client.scan(v1::ScanRequest::default()).await.unwrap()),
                 "watch" => Box::new(client.watch(v1::WatchRequest::default()).await.unwrap()),
-                _ => Box::new(client.batch_get(tokio_stream::once(frame.clone())).await.unwrap()),
+                "batch" => Box::new(client.batch_get(once(frame.clone())).await.unwrap()),
+                _ => Box::new(client.batch_put(once(if_absent(kind == "atomic"))).await.unwrap()),
             });
         }
         fill(&mut fixture.client().await, "k", 1, MIB).await;
@@ -72,6 +85,25 @@ async fn unread_answers_of_any_kind_are_shed_beyond_a_share() {
         drop(unread);
         all_is_free(&fixture).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_condition_whose_value_has_no_room_fails_itself_only() {
+    let fixture = small().await;
+    let mut client = narrow(&fixture).await;
+    fill(&mut client, "k", 1, MIB).await;
+    let mut unread = Vec::new();
+    while fixture.metric("vmemkv_rpc_buffer_shed_total").await == 0 {
+        assert!(unread.len() < 500, "nothing is shed");
+        unread.push(client.batch_put(once(if_absent(false))).await.unwrap());
+    }
+    let mut frame = if_absent(false);
+    frame.operations.push(put_operation("other", "v"));
+    let mut answers = client.batch_put(once(frame)).await.unwrap().into_inner();
+    let results = answers.message().await.unwrap().unwrap().results.into_iter();
+    let results: Vec<_> = results.filter_map(|result| result.result).collect();
+    let [Error(shed), Applied(true)] = &results[..] else { panic!("{} results", results.len()) };
+    says_what_to_do(ApiError::from(shed.clone()).to_status());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,11 +133,11 @@ async fn requests_that_wait_are_shed_beyond_a_share_and_not_done() {
     // An hour's worth of its rate: frames behind it wait.
     fill(&mut client.clone(), "slow", 3600, 1).await;
     let frames = (0..50).map(|_| {
-        let operations = vec![crate::harness::put_operation("slow", vec![0; 2 * MIB])];
+        let operations = vec![put_operation("slow", vec![0; 2 * MIB])];
         let frame = v1::BatchPutRequest { operations, ..Default::default() };
         let mut client = client.clone();
         tokio::spawn(async move {
-            let mut answers = client.batch_put(tokio_stream::once(frame)).await?.into_inner();
+            let mut answers = client.batch_put(once(frame)).await?.into_inner();
             answers.message().await
         })
     });
@@ -149,7 +181,7 @@ async fn streams_that_are_read_carry_more_than_their_share() {
     let mut client = fixture.client().await;
     fill(&mut client, "k", 300, 512 << 10).await;
     let frame = v1::BatchGetRequest { keys: vec!["k00000".into(); 400], ..Default::default() };
-    let mut values = client.batch_get(tokio_stream::once(frame)).await.unwrap().into_inner();
+    let mut values = client.batch_get(once(frame)).await.unwrap().into_inner();
     while values.message().await.unwrap().is_some() {}
     let mut parts = client.scan(v1::ScanRequest::default()).await.unwrap().into_inner();
     while parts.message().await.unwrap().is_some() {}

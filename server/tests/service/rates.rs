@@ -6,11 +6,11 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::{ErrorKind, v1};
-use vmemkv_secure::{AuthSettings, new_token, sha256_of};
+use vmemkv_secure::{AuthSettings, sha256_of};
 use vmemkv_server::{PrefixRate, Server};
 
 use crate::fake_router::FakeRouter;
-use crate::harness::{Fixture, channel, config, error, eventually, fill, get, put, put_operation};
+use crate::harness::{Fixture, config, error, eventually, fill, get, put, put_operation};
 
 fn hot(operations_per_s: u32) -> PrefixRate {
     PrefixRate { prefix: "hot".into(), operations_per_s: operations_per_s.try_into().unwrap() }
@@ -103,30 +103,52 @@ async fn a_frame_whose_caller_leaves_is_neither_done_nor_counted() {
     assert_eq!(fixture.metric("vmemkv_rpc_stopped_by_caller_total").await, 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn keys_that_a_token_is_not_good_for_use_up_nothing() {
+/// A server with the tokens `cluster` and `other`, whose entry ends so; a client, once it is served.
+async fn with_tokens(other: &str) -> (Fixture, KvClient<Channel>) {
     let dir = tempfile::tempdir().unwrap();
     let (tokens, own) = (dir.path().join("tokens.toml"), dir.path().join("own.token"));
-    let (cluster, other) = (new_token().unwrap(), new_token().unwrap());
-    let entry = |name, token, grant| {
-        let sum = sha256_of(token);
-        format!("[[tokens]]\nname = '{name}'\nsha256 = '{sum}'\ngrants = [{{ {grant} }}]\n")
+    let entry = |name, rest| {
+        format!("[[tokens]]\nname = '{name}'\nsha256 = '{}'\n{rest}\n", sha256_of(name))
     };
-    let known = entry("cluster", &cluster, "role = 'cluster'")
-        + &entry("other", &other, "role = 'read', prefix = 'cold'");
+    let known = entry("cluster", "grants = [{ role = 'cluster' }]") + &entry("other", other);
     std::fs::write(&tokens, known).unwrap();
-    std::fs::write(&own, &cluster).unwrap();
+    std::fs::write(&own, "cluster").unwrap();
     let router = FakeRouter::start(&[(1, "", "")]).await;
     let mut config = config(dir.path(), &router);
     config.limits.prefixes = vec![hot(1)];
     config.auth = AuthSettings { tokens: Some(tokens), own_token: Some(own) };
-    let server = Server::start(config).await.unwrap();
-    let mut client = KvClient::new(channel(&server).await);
-    eventually(async || client.clone().get(shown(&cluster, get("cold"))).await.is_ok()).await;
+    let fixture = Fixture { router, server: Server::start(config).await.unwrap(), dir };
+    let client = fixture.client().await;
+    eventually(async || client.clone().get(shown("cluster", get("cold"))).await.is_ok()).await;
+    (fixture, client)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_a_token_is_not_good_for_use_up_nothing() {
+    let (_fixture, mut client) = with_tokens("grants = [{ role = 'read', prefix = 'cold' }]").await;
     let frame = v1::BatchGetRequest { keys: vec!["hot".into(); 4000], ..Default::default() };
-    let answers = client.batch_get(shown(&other, tokio_stream::iter([frame]))).await;
+    let answers = client.batch_get(shown("other", tokio_stream::iter([frame]))).await;
     assert!(answers.unwrap().into_inner().message().await.unwrap().is_some());
-    client.get(shown(&cluster, get("hot"))).await.unwrap();
+    client.get(shown("cluster", get("hot"))).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_of_a_batch_that_waits_for_its_token_ends_with_its_deadline() {
+    let (_fixture, mut client) =
+        with_tokens("grants = [{ role = 'read' }]\noperations_per_s = 3").await;
+    let (ask, scans) = tokio::sync::mpsc::channel(1);
+    let mut request = shown("other", tokio_stream::wrappers::ReceiverStream::new(scans));
+    request.set_timeout(Duration::from_secs(5));
+    let mut parts = client.batch_scan(request).await.unwrap().into_inner();
+    // Twenty minutes' worth, once the stream is open.
+    let frame = v1::BatchGetRequest { keys: vec!["cold".into(); 3600], ..Default::default() };
+    let answers = client.batch_get(shown("other", tokio_stream::iter([frame]))).await;
+    answers.unwrap().into_inner().message().await.unwrap();
+    // A slow machine may have ended the stream already.
+    drop(ask.send(v1::BatchScanRequest { id: 1, scan: Some(v1::ScanRequest::default()) }).await);
+    drop(ask);
+    let end = tokio::time::timeout(Duration::from_secs(60), parts.message()).await.unwrap();
+    assert_eq!(error(end).kind, ErrorKind::DeadlineExceeded);
 }
 
 fn shown<T>(token: &str, message: T) -> Request<T> {

@@ -2,8 +2,8 @@
 //!
 //! Invariants: requests are checked in their order, and an error ends the scan of its id only; at
 //! most [`SCANS_IN_FLIGHT`] scans run per stream, further ones wait in the transport; all share one
-//! bounded queue, so a slow reader stalls this stream and nothing else; a message that cannot be read
-//! ends the stream, once the scans before it have ended.
+//! bounded queue, so a slow reader stalls this stream and nothing else; a message that cannot be read, or the
+//! deadline, ends the stream, once the scans before it have ended.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use vmemkv_trace::Timed;
 
 use super::STEP;
 use super::outlet::{Outlet, pass, spawn_for};
-use super::time_left::time_left;
+use super::time_left::{late, time_left};
 
 /// Scans of one stream under way at once.
 const SCANS_IN_FLIGHT: u32 = 16;
@@ -48,6 +48,7 @@ pub(super) fn serve(
             let next = tokio::select! {
                 biased;
                 () = out.closed() => return,
+                () = deadline.passed_by() => Err(late()),
                 next = requests.message() => next,
             };
             match next {
@@ -66,7 +67,11 @@ pub(super) fn serve(
                     let (access, holding) = (access.clone(), holding.clone());
                     spawn_for(out.clone(), |out| async move {
                         let paced = async {
-                            access.pace(1).await;
+                            // A scan whose time is up says so itself.
+                            tokio::select! {
+                                () = access.pace(1) => {}
+                                () = deadline.passed_by() => {}
+                            }
                             run(&dispatcher, id, begin, scan, deadline, &holding, &out).await;
                         };
                         tokio::select! {

@@ -1,8 +1,8 @@
 //! Streams of batch frames: several under way, answered in the order in which they came.
 //!
 //! Invariants: at most [`FRAMES_IN_FLIGHT`] frames are under way per stream, and two on a connection that holds much; further
-//! ones wait in the transport; each counts among the buffers until it is done, and so do the answers of reads; writes on one key are done in the
-//! order of their frames; nothing is held, or sent again, for a caller that has gone. A frame that is
+//! ones wait in the transport; each counts among the buffers until it is done, and so do answers with values; writes on one
+//! key are done in the order of their frames; nothing is held, or sent again, for a caller that has gone. A frame that is
 //! wrong as a whole is the last one that is read, as on a server: those before it are finished and
 //! answered, then the refusal ends the stream.
 
@@ -10,18 +10,19 @@ use futures::stream::{StreamExt as _, unfold};
 use prost::Message as _;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tonic::{Request, Status, Streaming};
-use vmemkv_client::dispatch::{BatchGetAnswers, BatchPutAnswers, GateGuard, KeyGate};
-use vmemkv_client::{Deadline, Dispatcher, ErrorKind};
+use vmemkv_client::dispatch::{BatchGetAnswers, BatchPutAnswers, KeyGate};
+use vmemkv_client::{Deadline, Dispatcher};
 use vmemkv_proto::check::{check_batch_get, check_batch_put};
+use vmemkv_proto::v1::batch_put_result::Result::NotApplied;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_secure::unwind::feed_frames;
 use vmemkv_secure::{Access, Held, Holding};
 use vmemkv_trace::Timed;
 
 use super::forbidden::Forbidden;
-use super::outlet::{Outlet, room, send_last, spawn_for, unless_gone};
+use super::outlet::{Outlet, pass, room, send_last, spawn_for, unless_gone};
 use super::stop::{Stop, stopping};
-use super::time_left::time_left;
+use super::time_left::{late, time_left};
 use super::{Answers, STEP};
 
 /// Frames of one stream under way at once.
@@ -80,17 +81,26 @@ pub(super) fn puts(
             let forbidden = Forbidden::puts(&access, &mut frame);
             // Waits for frames before it that have one of its keys.
             let entered = tokio::select! {
+                biased;
+                () = frames.order.closed() => return,
                 entered = gate.enter(&frame.operations) => entered,
-                () = out.closed() => return,
             };
-            let dispatcher = dispatcher.clone();
+            let (dispatcher, holding) = (dispatcher.clone(), frames.holding.clone());
+            let order = frames.order.clone();
             spawn_for(out, |out| async move {
-                let (_held, timed) = (held, Timed::frame(frame.operations.len()));
-                match unless_gone(&out, dispatcher.batch_put(frame, deadline, STEP)).await {
-                    Some(Ok(answers)) => send_puts(answers, out, entered, forbidden, timed).await,
-                    Some(Err(error)) => send_last(out, error.into()).await,
-                    None => {}
+                let sent = async {
+                    let (_held, timed) = (held, Timed::frame(frame.operations.len()));
+                    let answers = dispatcher.batch_put(frame, deadline, STEP).await?;
+                    send_puts(answers, &holding, &out, forbidden, timed).await
+                };
+                // Whoever has gone may have put things right by another way since: what was sent is neither waited
+                // for nor sent again.
+                if let Some(Err(status)) = unless_gone(&out, sent).await {
+                    send_last(out, status).await;
+                    // Its writes may still be on their way: no later one of their keys may overtake them.
+                    order.closed().await;
                 }
+                drop(entered);
             });
         }
     })
@@ -166,11 +176,6 @@ impl<F, A> Frames<F, A> {
     }
 }
 
-/// Frames that were not read have not been begun; those that were have their answers.
-fn late() -> Status {
-    ApiError::new(ErrorKind::DeadlineExceeded, "the deadline of the stream has passed").to_status()
-}
-
 /// Takes an answer from the servers only when there is room for it: most frames wait for those before them.
 async fn send_gets(
     mut answers: BatchGetAnswers,
@@ -195,24 +200,30 @@ async fn send_gets(
     Ok(())
 }
 
-/// Keeps the frame's keys until its last answer is known, or until nobody listens any more: then the
-/// stream is over, and what was sent is neither waited for nor sent again. Whoever has gone may have put
-/// things right by another way since.
+/// Only answers with values that conditions have met may be shed: without those, a caller hears what it has written.
 async fn send_puts(
     mut answers: BatchPutAnswers,
-    out: Outlet<v1::BatchPutResponse>,
-    entered: GateGuard,
+    holding: &Holding,
+    out: &Outlet<v1::BatchPutResponse>,
     mut forbidden: Forbidden,
     mut timed: Timed,
-) {
-    while let Some(Some(mut answer)) = unless_gone(&out, answers.next()).await {
+) -> Result<(), Status> {
+    while let Some(mut answer) = answers.next().await {
         timed.answered();
         forbidden.tell_puts(&mut answer);
-        if out.send(Ok(answer)).await.is_err() {
+        if answer.results.iter().any(has_value) {
+            // Other writes of this frame, and of those behind it, may be done.
+            let shed = |error| ApiError { not_applied: false, ..error }.to_status();
+            pass(holding, out, answer).await.map_err(shed)?;
+        } else if out.send(Ok(answer)).await.is_err() {
             break;
         }
     }
-    drop(entered);
+    Ok(())
+}
+
+fn has_value(result: &v1::BatchPutResult) -> bool {
+    matches!(&result.result, Some(NotApplied(not)) if not.current.is_some())
 }
 
 /// Begins the task that `read`s the frames of a stream. Its answers, frame by frame; nothing after an error.

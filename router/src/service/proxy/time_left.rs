@@ -5,13 +5,19 @@
 
 use std::time::Duration;
 
-use tonic::Request;
+use tonic::{Request, Status};
 use vmemkv_client::Deadline;
+use vmemkv_proto::{ApiError, ErrorKind};
 
 /// The caller's deadline.
 pub(super) fn time_left<T>(request: &Request<T>) -> Deadline {
     let header = request.metadata().get("grpc-timeout").and_then(|value| value.to_str().ok());
     header.and_then(parse).map_or(Deadline::none(), Deadline::within)
+}
+
+/// The last word of a stream whose time is up: what was not read of it has not been begun.
+pub(super) fn late() -> Status {
+    ApiError::new(ErrorKind::DeadlineExceeded, "the deadline of the stream has passed").to_status()
 }
 
 /// At most eight digits, then a unit.

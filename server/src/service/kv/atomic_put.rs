@@ -10,8 +10,9 @@ use vmemkv_proto::convert::Write;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_trace::Trace;
 
+use super::caller::Caller;
 use super::request_id;
-use super::write::{condition, is_put};
+use super::write::{condition, hold_met, is_put};
 use crate::engine_error::{self, Effect};
 use crate::io_pool::Class;
 use crate::node::Node;
@@ -27,21 +28,23 @@ pub(super) struct Outcomes {
 
 /// Applies a frame and logs it; an error is that of the server, not of the frame.
 pub(super) async fn apply(
-    node: &Arc<Node>,
+    caller: &Caller,
     engine: &Arc<Engine>,
     admission: Admission,
     frame: v1::BatchPutRequest,
 ) -> Result<Outcomes, ApiError> {
-    let count = frame.operations.len();
+    let (node, count) = (&caller.node, frame.operations.len());
     let class = Class::of_writes(frame.operations.iter().any(is_put));
     let job = {
         let (node, engine) = (Arc::clone(node), Arc::clone(engine));
-        let trace = Trace::current();
+        let (trace, holding) = (Trace::current(), caller.holding.clone());
         move || {
             let _applying = trace.phase("apply").with_keys(count);
             let written = write(&node, &engine, &admission, frame);
             drop(admission);
-            written
+            let written = written?;
+            let met = written.refused.as_ref().and_then(|refused| refused.current.as_deref());
+            hold_met(&holding, met).map(|()| written)
         }
     };
     Ok(outcomes(node.pool.run(class, job).await?, count))

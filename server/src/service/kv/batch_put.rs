@@ -3,7 +3,7 @@
 //! Invariants: the writes of a stream are applied in order, frame by frame; results leave once all
 //! of them that are sent together are durable; a failing operation fails itself only, unless the frame is
 //! [atomic](super::atomic_put); a frame waits for disk space once, not for each of its puts; values that
-//! conditions met are held up to a bound; a frame that takes long is answered bit by bit, and ends with its
+//! conditions met are held up to a bound, and count among the buffers; a frame that takes long is answered bit by bit, and ends with its
 //! caller.
 
 use std::future::Future;
@@ -19,13 +19,13 @@ use vmemkv_proto::convert::Write;
 use vmemkv_proto::limits::ANSWER_TARGET_BYTES;
 use vmemkv_proto::v1::batch_put_result;
 use vmemkv_proto::{ApiError, v1};
-use vmemkv_secure::{Access, Role};
+use vmemkv_secure::{Access, Holding, Role};
 use vmemkv_trace::Trace;
 
 use super::caller::{Caller, Gone, Stop};
 use super::frame_writer::{FrameWriter, SLICE};
 use super::pipeline::{Frame, Ordered, answer_frames};
-use super::write::{self, is_put};
+use super::write::{self, hold_met, is_put};
 use super::{atomic_put, request_id};
 use crate::engine_error::{self, Effect};
 use crate::io_pool::Class;
@@ -77,7 +77,7 @@ struct Applied {
 }
 
 async fn finish(caller: Caller, mut applied: Applied) {
-    let sent = match send_durable(&caller.node, &mut applied).await {
+    let sent = match send_durable(&caller, &mut applied).await {
         Ok(()) => applied.writer.finish().await,
         Err(gone) => Err(gone),
     };
@@ -105,7 +105,7 @@ async fn apply_frame(
         return Ok(applied);
     }
     if frame.atomic {
-        let outcomes = atomic_put::apply(node, &applied.engine, admission, frame).await?;
+        let outcomes = atomic_put::apply(caller, &applied.engine, admission, frame).await?;
         (applied.outcomes, applied.refused_by) = (outcomes.all, outcomes.refused_by);
         return Ok(applied);
     }
@@ -116,6 +116,7 @@ async fn apply_frame(
         offsets: frame.serial_offsets,
         next: 0,
         access: caller.access.clone(),
+        holding: caller.holding.clone(),
         full: None,
     };
     let mut begun = false;
@@ -141,8 +142,10 @@ async fn apply_frame(
         })?;
         begun = true;
         if operations.left() > 0 {
-            send_durable(node, &mut applied).await?;
+            send_durable(caller, &mut applied).await?;
             applied.writer.flush().await?;
+            // The transport would take more: frames that wait for their reader would leave none to the one that it reads.
+            caller.in_time(applied.writer.unless_gone(caller.holding.drained())).await??;
             caller.check()?;
         }
     }
@@ -158,6 +161,7 @@ struct Operations {
     next: usize,
     /// What the caller may write.
     access: Access,
+    holding: Holding,
     /// The refusal of a put that has waited for disk space in vain.
     full: Option<ApiError>,
 }
@@ -197,7 +201,10 @@ fn apply_some(
             _ => operations
                 .access
                 .operation(&operation)
-                .and_then(|()| apply(node, engine, admission, routes, operation, id)),
+                .and_then(|()| apply(node, engine, admission, routes, operation, id))
+                .and_then(|written| {
+                    hold_met(&operations.holding, written.current.as_deref()).map(|()| written)
+                }),
         };
         if let Err(error) = &outcome
             && engine_error::is_disk_full(error)
@@ -227,7 +234,8 @@ fn apply(
 }
 
 /// Waits once until everything that was applied is durable, then sends the results.
-async fn send_durable(node: &Node, applied: &mut Applied) -> Result<(), Gone> {
+async fn send_durable(caller: &Caller, applied: &mut Applied) -> Result<(), Gone> {
+    let node = &caller.node;
     let lsn = |outcome: &Outcome| outcome.as_ref().map_or(Lsn(0), |written| written.lsn);
     let last = applied.outcomes.iter().map(lsn).max().unwrap_or_default();
     let waiting = Trace::current().phase("wait for the log");
@@ -243,6 +251,7 @@ async fn send_durable(node: &Node, applied: &mut Applied) -> Result<(), Gone> {
                 applied.writer.push(result_of(written, refused_by)).await?;
             }
             (Ok(written), Some(lost)) => {
+                caller.holding.forgo_answer(written.current.map_or(0, |met| met.len()));
                 let mut error = lost.clone();
                 error.not_applied = !written.applied;
                 applied.writer.push_error(&error).await?;

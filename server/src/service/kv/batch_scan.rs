@@ -19,7 +19,7 @@ use vmemkv_secure::unwind::feed;
 use vmemkv_secure::{Access, Role};
 
 use super::caller::{Caller, Stop};
-use super::scan::ScanRun;
+use super::scan::{ScanPart, ScanRun};
 
 /// Messages that wait for the transport, of all scans together.
 const MESSAGES_WAITING: usize = 2;
@@ -63,7 +63,6 @@ async fn read_requests(caller: Caller, mut requests: Streaming<v1::BatchScanRequ
                 let scan = {
                     let (caller, out) = (caller.clone(), out.clone());
                     async move {
-                        caller.access.pace(1).await;
                         run(caller, id, begin, scan, out).await;
                         drop(place);
                     }
@@ -98,13 +97,17 @@ fn checked(access: &Access, request: v1::BatchScanRequest) -> (Bytes, Result<Sca
 async fn run(caller: Caller, id: u64, begin: Bytes, scan: Scan, out: Out) {
     let mut run = ScanRun::new(caller.clone(), scan);
     let first = run.covered_to();
-    let delivered = run.deliver(&out, |part| v1::BatchScanResponse {
+    let answer = |ScanPart { entries, covered_to, done }| v1::BatchScanResponse {
         id,
-        entries: part.entries,
-        covered_to: part.covered_to,
-        done: part.done,
+        entries,
+        covered_to,
+        done,
         error: None,
-    });
+    };
+    let delivered = async {
+        caller.while_listening(&out, caller.access.pace(1)).await?;
+        run.deliver(&out, answer).await
+    };
     match delivered.await {
         Ok(()) => {}
         Err(Stop::Gone) => caller.count_gone(),

@@ -68,6 +68,14 @@ impl FrameWriter {
         self.send(false).await
     }
 
+    /// Waits for something, unless the caller leaves first.
+    pub(super) async fn unless_gone(&self, wait: impl Future<Output = ()>) -> Result<(), Gone> {
+        tokio::select! {
+            () = wait => Ok(()),
+            () = self.out.closed() => Err(Gone),
+        }
+    }
+
     /// Sends what is left, as the last message.
     pub(super) async fn finish(mut self) -> Result<(), Gone> {
         self.send(true).await

@@ -11,6 +11,7 @@ use vmemkv_engine::{Condition, Engine, RequestId, Written};
 use vmemkv_proto::convert::{Condition as Asked, Put, Write};
 use vmemkv_proto::v1::batch_operation::Operation;
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::Holding;
 use vmemkv_trace::Trace;
 
 use crate::engine_error::{self, Effect};
@@ -106,4 +107,9 @@ pub(super) fn condition(asked: &Asked) -> Condition {
         Asked::IfPresent => Condition::IfPresent,
         Asked::IfValueEquals(value) => Condition::IfValueEquals(value.to_vec()),
     }
+}
+
+/// Counts the value that a condition has met among the buffers. Its write has changed nothing, so it may still be refused.
+pub(super) fn hold_met(holding: &Holding, met: Option<&[u8]>) -> Result<(), ApiError> {
+    met.map_or(Ok(()), |value| holding.hold_answer(value.len()))
 }

@@ -48,3 +48,22 @@ async fn results_do_not_wait_for_all_of_their_frame() {
     );
     assert_eq!(answers.iter().map(|answer| answer.results.len()).sum::<usize>(), 30);
 }
+
+#[tokio::test]
+async fn an_idle_stream_ends_with_its_deadline() {
+    fn idle<T>() -> Request<futures::stream::Pending<T>> {
+        let mut request = Request::new(pending());
+        request.set_timeout(Duration::from_secs(2));
+        request
+    }
+    let set = set().await;
+    let kv = || set.kv.clone();
+    let ends = futures::future::join3(
+        async { kv().batch_get(idle()).await?.into_inner().message().await.map(drop) },
+        async { kv().batch_put(idle()).await?.into_inner().message().await.map(drop) },
+        async { kv().batch_scan(idle()).await?.into_inner().message().await.map(drop) },
+    );
+    let ends = tokio::time::timeout(Duration::from_secs(60), ends).await.unwrap();
+    let codes = <[_; 3]>::from(ends).map(|end| end.unwrap_err().code());
+    assert_eq!(codes, [Code::DeadlineExceeded; 3]);
+}
