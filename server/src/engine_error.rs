@@ -97,6 +97,15 @@ pub(crate) fn is_disk_full(error: &ApiError) -> bool {
     error.kind == ApiKind::ResourceExhausted && error.message == DISK_FULL
 }
 
+/// Why the engine refuses an order, for logs and routers: without the keys by which it names ranges, `[start, end)`.
+pub(crate) fn reason(error: &Error) -> &str {
+    if !error.message().contains(" [") {
+        return error.message();
+    }
+    tracing::debug!(target: "vmemkv_keys", %error, "an order is refused");
+    "the ranges of the shards do not allow it; the server's log names them at vmemkv_keys=debug"
+}
+
 /// The entry that an error is about, for its caller, who may go on behind it, and for an operator who has asked.
 fn told_key(key: &[u8]) -> String {
     const SHOWN: usize = 256;
@@ -141,6 +150,14 @@ mod tests {
             let error = map(kind, Effect::Unknown);
             assert!(!error.message.contains("t2"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_reason_names_no_keys() {
+        let range = vmemkv_engine::KeyRange::new("s3cret", "");
+        let refusal = |message: String| Error::new(ErrorKind::InvalidArgument, message);
+        assert!(!reason(&refusal(format!("shard 3 {range:?} is apart"))).contains("s3cret"));
+        assert_eq!(reason(&refusal("shard 3 is busy".into())), "shard 3 is busy");
     }
 
     #[test]

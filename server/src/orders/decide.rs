@@ -99,7 +99,7 @@ fn outcome<O: Order>(node: &Node, order: &O) -> Result<OperationOutcome, ApiErro
         }
         Err(error) => match error.kind() {
             ErrorKind::Refused | ErrorKind::InvalidArgument | ErrorKind::NotServed => {
-                refuse(node, &engine, operation_id, error.message())
+                refuse(node, &engine, operation_id, engine_error::reason(&error))
             }
             _ => Err(to_api(node, &error)),
         },

@@ -55,7 +55,7 @@ pub(crate) async fn prepare_import(
         Ok(()) => Ok(Answer::Done),
         Err(error) => match error.kind() {
             ErrorKind::DiskFull | ErrorKind::MemoryFull | ErrorKind::InvalidArgument => {
-                Ok(Answer::Refused(error.message().to_owned()))
+                Ok(Answer::Refused(engine_error::reason(&error).to_owned()))
             }
             ErrorKind::Superseded | ErrorKind::AlreadyDone => Err(late(error.message().to_owned())),
             _ => Err(to_api(node, &error)),
