@@ -192,6 +192,27 @@ fn plaintext_beyond_this_machine_is_warned_of_for_each_port() -> Result<()> {
 }
 
 #[test]
+fn a_router_warns_of_plaintext_too() -> Result<()> {
+    let _turn = turn();
+    for exposed in ["--listen", "--http-listen"] {
+        let folder = vmemkv_tests::folder()?;
+        let log = folder.path().join("router.log");
+        let mut command = vmemkv(VMEMKV);
+        command
+            .args(["router", "--json", "--advertise", "a:1", "--data"])
+            .arg(folder.path().join("data"));
+        for port in ["--listen", "--http-listen", "--raft-listen"] {
+            command.args([port, if port == exposed { "0.0.0.0:0" } else { ANY }]);
+        }
+        command.stderr(File::create(&log)?);
+        Process::spawn(command)?.ready(PATIENCE)?;
+        let text = std::fs::read_to_string(&log)?;
+        ensure!(text.matches("neither encrypted nor checked").count() == 1, "{exposed}: {text}");
+    }
+    Ok(())
+}
+
+#[test]
 fn no_token_key_or_value_is_in_the_most_talkative_log() -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;

@@ -3,12 +3,20 @@
 //! Invariants under test: everything that works in clear text works by TLS; whoever shows no certificate gets
 //! nothing; certificates are renewed while the cluster runs.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
+use tonic::Code;
 use vmemkv_client::{Client, TlsFiles};
+use vmemkv_proto::internal::v1::MapChangedRequest;
+use vmemkv_proto::internal::v1::node_client::NodeClient;
+use vmemkv_proto::v1;
+use vmemkv_proto::v1::kv_client::KvClient;
+use vmemkv_secure::Wire;
 use vmemkv_tests::{Process, RouterPlace, turn, vmemkv};
 
 const VMEMKV: &str = env!("CARGO_BIN_EXE_vmemkv-under-test");
@@ -154,6 +162,67 @@ async fn a_cluster_speaks_tls_on_every_port() -> Result<()> {
     renewed.put("c", "3").await?;
     ensure!(client.get("c").await?.as_deref() == Some(&b"3"[..]));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn where_clients_need_no_certificate_all_else_still_does() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let certs = Certs(folder.path().join("certs"));
+    ["process", "client"].iter().try_for_each(|name| certs.make(name))?;
+    let environment = |section: &str| {
+        let mut all = certs.environment(section, "process");
+        all.push((format!("VMEMKV_{section}__TLS__CLIENT_CERTS"), "false".into()));
+        all
+    };
+    let place = RouterPlace::new(folder.path(), "router")?;
+    let raft = std::slice::from_ref(&place.raft);
+    let router = place.start_with(VMEMKV, raft, &pairs(&environment("ROUTER")))?;
+    router.ready(PATIENCE)?;
+    let data = folder.path().join("server");
+    let server = Process::server(VMEMKV, &data, &place.grpc, &pairs(&environment("SERVER")))?;
+    let ready = server.ready(PATIENCE)?;
+    let address = |name: &str| ready[name].as_str().context(ready.to_string());
+
+    let anonymous = Wire::of_client(&TlsFiles::signed_by(certs.file("ca.crt")))?;
+    let known = Wire::of_client(&certs.client())?;
+    for (address, without_certificate) in [
+        (&*place.grpc, [Met::Service, Met::Refusal]),
+        (address("server")?, [Met::Service, Met::Refusal]),
+        (&*place.raft, [Met::Nobody; 2]),
+    ] {
+        ensure!(met(&known, address).await? == [Met::Service; 2], "{address}");
+        ensure!(met(&anonymous, address).await? == without_certificate, "{address}");
+        ensure!(met(&Wire::default(), address).await? == [Met::Nobody; 2], "{address}");
+    }
+    for address in [&*place.http, address("server_http")?] {
+        let (mut stream, mut answer) = (TcpStream::connect(address)?, Vec::new());
+        stream.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")?;
+        // It may be cut off.
+        let _ = stream.read_to_end(&mut answer);
+        ensure!(!answer.starts_with(b"HTTP"), "{address} speaks clear text");
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Met {
+    /// It has answered, if only that it has no such method.
+    Service,
+    Refusal,
+    Nobody,
+}
+
+/// What a call for data meets at a port, and what one of a peer does.
+async fn met(wire: &Wire, address: &str) -> Result<[Met; 2]> {
+    let channel = wire.channel(address)?;
+    let data = KvClient::new(channel.clone()).get_info(v1::GetInfoRequest {}).await;
+    let peer = NodeClient::new(channel).map_changed(MapChangedRequest::default()).await;
+    Ok([data.err(), peer.err()].map(|failure| match failure {
+        Some(status) if std::error::Error::source(&status).is_some() => Met::Nobody,
+        Some(status) if status.code() == Code::Unauthenticated => Met::Refusal,
+        _ => Met::Service,
+    }))
 }
 
 async fn until_connected(builder: impl Fn() -> vmemkv_client::ClientBuilder) -> Result<Client> {

@@ -90,14 +90,23 @@ fn scan(start: &str, end: &str) -> v1::ScanRequest {
     v1::ScanRequest { start, end, ..Default::default() }
 }
 
-/// Codes of the results of a frame; `None`: done.
+/// The [`codes`] of puts of these keys.
 async fn written(
     kv: &mut KvClient<Channel>,
     token: &str,
     keys: &[&str],
     atomic: bool,
 ) -> Result<Vec<Option<Code>>> {
-    let operations = keys.iter().map(|key| put(key)).collect();
+    codes(kv, token, keys.iter().map(|key| put(key)).collect(), atomic).await
+}
+
+/// Codes of the results of a frame; `None`: done.
+async fn codes(
+    kv: &mut KvClient<Channel>,
+    token: &str,
+    operations: Vec<v1::BatchOperation>,
+    atomic: bool,
+) -> Result<Vec<Option<Code>>> {
     let frame = v1::BatchPutRequest { id: 1, operations, atomic, ..Default::default() };
     let mut answers = kv.batch_put(asks(token, iter([frame]))).await?.into_inner();
     let mut codes = Vec::new();
@@ -141,10 +150,17 @@ async fn keys_are_guarded(address: &str, shop: &str, reader: &str, admin: &str) 
     };
     ensure!(code(kv.put(asks(reader, one("shop:1"))).await) == denied);
     ensure!(code(kv.put(asks(shop, one("shop:1"))).await).is_none());
-    let add = v1::IncrementRequest { key: "n".into(), delta: 1, ..Default::default() };
-    ensure!(code(kv.increment(asks(shop, add)).await) == denied);
-    let delete = v1::DeleteRequest { key: "n".into(), ..Default::default() };
-    ensure!(code(kv.delete(asks(shop, delete)).await) == denied);
+    for (token, key) in [(shop, "n"), (reader, "shop:1")] {
+        let add = v1::IncrementRequest { key: key.into(), delta: 1, ..Default::default() };
+        ensure!(code(kv.increment(asks(token, add)).await) == denied);
+        let delete = v1::DeleteRequest { key: key.into(), ..Default::default() };
+        ensure!(code(kv.delete(asks(token, delete)).await) == denied);
+        for atomic in [false, true] {
+            let delete = v1::DeleteOperation { key: key.into(), ..Default::default() };
+            let delete = v1::BatchOperation { operation: Some(Operation::Delete(delete)) };
+            ensure!(codes(&mut kv, token, vec![delete], atomic).await? == [denied]);
+        }
+    }
 
     // Ranges, and those that are a bit too large.
     for (start, end, expected) in [

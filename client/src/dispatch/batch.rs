@@ -299,4 +299,10 @@ mod tests {
         assert_eq!(sizes(&[large, large]).await, [1, 1]);
         assert_eq!(sizes(&[MAX_BATCH_BYTES - 1, 1, 1]).await, [2, 1]);
     }
+
+    #[tokio::test]
+    #[should_panic(expected = "in a frame")]
+    async fn a_panic_of_a_frame_reaches_who_reads_the_results() {
+        Started::<Gets>::spawn(async { panic!("in a frame") }).await;
+    }
 }
