@@ -13,8 +13,8 @@ import subprocess
 import sys
 import time
 
+from control_group import ControlGroup
 from image import PATH, Image
-from memory_group import MemoryGroup
 
 # How long a step may take on a busy machine, seconds.
 PATIENCE = 60
@@ -129,7 +129,7 @@ class Pod:
         self.image = image
         self.root = folder / "root"
         self.process = None
-        self.memory = MemoryGroup(container.name, bytes_of(container.memory)) if container.memory else None
+        self.memory = ControlGroup.of_memory(container.name, bytes_of(container.memory)) if container.memory else None
         folder.mkdir()
         run("cp", "--archive", "--link", image.root, self.root)
         run("mount", "--bind", self.root, self.root)

@@ -1,4 +1,4 @@
-//! Scans and frames that nobody waits for any more.
+//! Scans, checksums and frames that nobody waits for any more.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,9 +11,9 @@ use vmemkv_proto::convert::Scan;
 use vmemkv_proto::{ErrorKind, v1};
 use vmemkv_secure::Access;
 
-use super::batch_put;
 use super::caller::{Caller, Stop};
 use super::scan::ScanRun;
+use super::{batch_put, checksum};
 use crate::clock::ManualClock;
 use crate::config::Config;
 use crate::layers::Deadline;
@@ -67,6 +67,20 @@ async fn ff43_a_deadline_of_a_millisecond_ends_a_long_scan() {
     assert_eq!(node.metrics.stopped_by_deadline.load(Ordering::Relaxed), 1);
     let read = parts.try_recv().map_or(0, Result::unwrap);
     assert!(read < KEYS && parts.try_recv().is_err(), "{read}");
+}
+
+/// The same of a checksum. The transport answers its caller in time whatever the work does, so it is called alone.
+#[tokio::test]
+async fn ff43_a_checksum_is_not_made_after_its_deadline() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = Engine::open(dir.path(), Options::for_tests()).unwrap();
+    engine.put(b"k", b"v", &Condition::None).unwrap();
+    let node = node(engine);
+    let caller = hasty(&node);
+    caller.deadline.passed().await;
+    let error = checksum::checksum(&caller, v1::ChecksumRequest::default()).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::DeadlineExceeded);
+    assert_eq!(node.engine().unwrap().stats().counters.scan_entries, 0);
 }
 
 /// The same of a frame of writes: what was not begun by then is not done.

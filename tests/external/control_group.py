@@ -1,4 +1,4 @@
-"""A control group that bounds the memory of a process, of version 1 or 2."""
+"""A control group that bounds the memory or the processors of a process, of version 1 or 2."""
 
 import contextlib
 import fcntl
@@ -8,22 +8,33 @@ import pathlib
 ROOT = pathlib.Path("/sys/fs/cgroup")
 # Begins the names.
 PREFIX = "vmemkv-pod-"
+# Of a quota of processors, as the kernel has it by default.
+PERIOD_US = 100_000
 
 
-class MemoryGroup:
+class ControlGroup:
     """As a container has one. It has to be removed when its processes have ended; if this one is killed, the next
     one that makes a group does it."""
 
-    def __init__(self, name, limit):
+    @classmethod
+    def of_memory(cls, name, limit_bytes):
+        return cls(name, "memory", ("memory.limit_in_bytes", "memory.max"), limit_bytes)
+
+    @classmethod
+    def of_processors(cls, name, count):
+        return cls(name, "cpu", ("cpu.cfs_quota_us", "cpu.max"), count * PERIOD_US)
+
+    def __init__(self, name, controller, files, limit):
+        """`files` take the limit, in version 1 and in version 2."""
         groups = {}
         for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
             groups |= dict.fromkeys(controllers.split(","), path.strip("/"))
-        if "memory" in groups:
-            parent, file = ROOT / "memory" / groups["memory"], "memory.limit_in_bytes"
+        if controller in groups:
+            parent, file = ROOT / controller / groups[controller], files[0]
         else:
             # Beside this process: a group with processes in it cannot bound others below.
-            parent, file = (ROOT / groups[""]).parent if groups[""] else ROOT, "memory.max"
+            parent, file = (ROOT / groups[""]).parent if groups[""] else ROOT, files[1]
         self.path = parent / f"{PREFIX}{name}-{os.urandom(4).hex()}"
         with held(parent):
             remove_left(parent)

@@ -1,0 +1,144 @@
+//! What one connection may have: so many streams, for so long. Its frames of HTTP/2 (RFC 9113) are made by hand,
+//! since a library would keep to what the server asks.
+
+use std::time::{Duration, Instant};
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::harness::{Fixture, get};
+
+const HANGS: Duration = Duration::from_secs(60);
+
+/// Kinds of frames.
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const GOAWAY: u8 = 7;
+/// Flags.
+const ACK: u8 = 1;
+const END_HEADERS: u8 = 4;
+/// Codes of errors.
+const REFUSED_STREAM: u32 = 7;
+const CANCEL: u32 = 8;
+
+#[derive(Debug)]
+struct Frame {
+    kind: u8,
+    stream: u32,
+    payload: Vec<u8>,
+}
+
+/// A client that does what it is told, whatever the server says.
+struct Rude(TcpStream);
+
+impl Rude {
+    async fn connect(fixture: &Fixture) -> Self {
+        let mut socket = TcpStream::connect(fixture.server.grpc_addr()).await.unwrap();
+        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        let mut rude = Self(socket);
+        rude.send(SETTINGS, 0, 0, &[]).await;
+        rude
+    }
+
+    async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+        let frame = [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat();
+        self.0.write_all(&frame).await.unwrap();
+    }
+
+    /// Begins a BatchGet that asks for nothing and never ends.
+    async fn open(&mut self, stream: u32) {
+        let mut block = Vec::new();
+        for (name, value) in [
+            (":method", "POST"),
+            (":scheme", "http"),
+            (":authority", "test"),
+            (":path", "/vmemkv.v1.Kv/BatchGet"),
+            ("content-type", "application/grpc"),
+            ("te", "trailers"),
+        ] {
+            // A literal that is not indexed (RFC 7541, 6.2.2).
+            block.push(0);
+            for text in [name, value] {
+                block.push(u8::try_from(text.len()).unwrap());
+                block.extend(text.bytes());
+            }
+        }
+        self.send(HEADERS, END_HEADERS, stream, &block).await;
+    }
+
+    /// The next frame that is wanted; none if the server closes the connection before. Pings are answered.
+    async fn next(&mut self, is_wanted: impl Fn(&Frame) -> bool) -> Option<Frame> {
+        loop {
+            let mut head = [0; 9];
+            timeout(HANGS, self.0.read_exact(&mut head)).await.unwrap().ok()?;
+            let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+            self.0.read_exact(&mut payload).await.ok()?;
+            let stream = u32::from_be_bytes(head[5..].try_into().unwrap());
+            let frame = Frame { kind: head[3], stream, payload };
+            if frame.kind == PING && head[4] != ACK {
+                self.send(PING, ACK, 0, &frame.payload).await;
+            } else if is_wanted(&frame) {
+                return Some(frame);
+            }
+        }
+    }
+
+    /// Opens a stream; false if it is refused.
+    async fn is_let_in(&mut self, stream: u32) -> bool {
+        self.open(stream).await;
+        let answer = self.next(|frame| frame.stream == stream).await.unwrap();
+        let is_refused =
+            answer.kind == RST_STREAM && answer.payload == REFUSED_STREAM.to_be_bytes();
+        assert!(is_refused || answer.kind == HEADERS, "{answer:?}");
+        !is_refused
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_beyond_the_limit_are_refused_to_that_connection_alone() {
+    let fixture = Fixture::configured(|config| config.limits.max_concurrent_streams = 3).await;
+    let mut rude = Rude::connect(&fixture).await;
+    for stream in [1, 3, 5] {
+        assert!(rude.is_let_in(stream).await);
+    }
+    assert!(!rude.is_let_in(7).await);
+    fixture.client().await.get(get("a")).await.unwrap();
+    rude.send(RST_STREAM, 0, 1, &CANCEL.to_be_bytes()).await;
+    assert!(rude.is_let_in(9).await, "a stream has ended");
+    assert!(!rude.is_let_in(11).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_connection_is_asked_to_end_and_cut_after_its_grace() {
+    let fixture = Fixture::configured(|config| {
+        config.limits.connection_age_ms = 2000;
+        config.limits.connection_age_grace_ms = 2000;
+    })
+    .await;
+    let began = Instant::now();
+    let mut rude = Rude::connect(&fixture).await;
+    assert!(rude.is_let_in(1).await);
+    rude.next(|frame| frame.kind == GOAWAY).await.expect("it was cut without being asked");
+    assert!(began.elapsed() >= Duration::from_secs(2));
+    timeout(HANGS, rude.next(|_| false)).await.expect("it was not cut");
+    assert!(began.elapsed() >= Duration::from_secs(4));
+    fixture.client().await.get(get("a")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_grace_an_old_connection_ends_with_its_last_stream() {
+    let fixture = Fixture::configured(|config| config.limits.connection_age_ms = 2000).await;
+    let mut rude = Rude::connect(&fixture).await;
+    assert!(rude.is_let_in(1).await);
+    let asked = timeout(HANGS, rude.next(|frame| frame.kind == GOAWAY)).await;
+    asked.expect("it was not asked").expect("it was cut");
+    assert!(timeout(Duration::from_secs(1), rude.next(|_| false)).await.is_err(), "it was cut");
+    rude.send(PING, 0, 0, &[0; 8]).await;
+    rude.next(|frame| frame.kind == PING).await.expect("it is not served any more");
+    rude.send(RST_STREAM, 0, 1, &CANCEL.to_be_bytes()).await;
+    timeout(HANGS, rude.next(|_| false)).await.expect("it stays open");
+}
