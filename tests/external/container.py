@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """A server sizes its threads, its buffers and its index by its control groups, as a container has them, not by the
-machine. Needs root, for the groups.
+machine. Needs root, for the groups, and more than 6 GiB of memory: buffers grow only from 4 GiB on.
 
 usage: container.py BINARY WORK_DIR
 """

@@ -33,8 +33,7 @@ class ControlGroup:
         if controller in groups:
             parent, file = ROOT / controller / groups[controller], files[0]
         else:
-            # Beside this process: a group with processes in it cannot bound others below.
-            parent, file = (ROOT / groups[""]).parent if groups[""] else ROOT, files[1]
+            parent, file = handing_down(controller, ROOT / groups[""]), files[1]
         self.path = parent / f"{PREFIX}{name}-{os.urandom(4).hex()}"
         with held(parent):
             remove_left(parent)
@@ -49,6 +48,15 @@ class ControlGroup:
 
     def remove(self):
         self.path.rmdir()
+
+
+def handing_down(controller, own):
+    """The nearest group of version 2 whose children have a controller. Above one's own: a group with processes in it
+    cannot bound others below."""
+    for group in own.parents:
+        if group.is_relative_to(ROOT) and controller in (group / "cgroup.subtree_control").read_text().split():
+            return group
+    return ROOT
 
 
 def hold(path, how=0):

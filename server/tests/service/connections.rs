@@ -32,13 +32,16 @@ struct Frame {
 }
 
 /// A client that does what it is told, whatever the server says.
-struct Rude(TcpStream);
+struct Rude {
+    socket: TcpStream,
+    was_asked_to_end: bool,
+}
 
 impl Rude {
     async fn connect(fixture: &Fixture) -> Self {
         let mut socket = TcpStream::connect(fixture.server.grpc_addr()).await.unwrap();
         socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
-        let mut rude = Self(socket);
+        let mut rude = Self { socket, was_asked_to_end: false };
         rude.send(SETTINGS, 0, 0, &[]).await;
         rude
     }
@@ -46,7 +49,7 @@ impl Rude {
     async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
         let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
         let frame = [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat();
-        self.0.write_all(&frame).await.unwrap();
+        self.socket.write_all(&frame).await.unwrap();
     }
 
     /// Begins a BatchGet that asks for nothing and never ends.
@@ -70,21 +73,42 @@ impl Rude {
         self.send(HEADERS, END_HEADERS, stream, &block).await;
     }
 
-    /// The next frame that is wanted; none if the server closes the connection before. Pings are answered.
-    async fn next(&mut self, is_wanted: impl Fn(&Frame) -> bool) -> Option<Frame> {
-        loop {
-            let mut head = [0; 9];
-            timeout(HANGS, self.0.read_exact(&mut head)).await.unwrap().ok()?;
-            let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
-            self.0.read_exact(&mut payload).await.ok()?;
-            let stream = u32::from_be_bytes(head[5..].try_into().unwrap());
-            let frame = Frame { kind: head[3], stream, payload };
-            if frame.kind == PING && head[4] != ACK {
-                self.send(PING, ACK, 0, &frame.payload).await;
-            } else if is_wanted(&frame) {
-                return Some(frame);
-            }
+    /// The next frame; none if the server has closed the connection. Pings are answered.
+    async fn read(&mut self) -> Option<Frame> {
+        let mut head = [0; 9];
+        self.socket.read_exact(&mut head).await.ok()?;
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+        self.socket.read_exact(&mut payload).await.ok()?;
+        let (kind, flags) = (head[3], head[4]);
+        self.was_asked_to_end |= kind == GOAWAY;
+        if kind == PING && flags != ACK {
+            self.send(PING, ACK, 0, &payload).await;
         }
+        let stream = u32::from_be_bytes(head[5..].try_into().unwrap());
+        Some(Frame { kind, stream, payload })
+    }
+
+    /// The next frame that is wanted; none if the server closes the connection before.
+    async fn next(&mut self, is_wanted: impl Fn(&Frame) -> bool) -> Option<Frame> {
+        let wanted = async {
+            loop {
+                let frame = self.read().await?;
+                if is_wanted(&frame) {
+                    return Some(frame);
+                }
+            }
+        };
+        timeout(HANGS, wanted).await.expect("neither the frame nor the end has come")
+    }
+
+    async fn until_asked_to_end(&mut self) {
+        if !self.was_asked_to_end {
+            self.next(|frame| frame.kind == GOAWAY).await.expect("it was cut without being asked");
+        }
+    }
+
+    async fn until_closed(&mut self) {
+        self.next(|_| false).await;
     }
 
     /// Opens a stream; false if it is refused.
@@ -116,16 +140,17 @@ async fn streams_beyond_the_limit_are_refused_to_that_connection_alone() {
 async fn an_old_connection_is_asked_to_end_and_cut_after_its_grace() {
     let fixture = Fixture::configured(|config| {
         config.limits.connection_age_ms = 2000;
-        config.limits.connection_age_grace_ms = 2000;
+        // Longer than a busy machine stalls: the cut would overtake the asking.
+        config.limits.connection_age_grace_ms = 8000;
     })
     .await;
     let began = Instant::now();
     let mut rude = Rude::connect(&fixture).await;
     assert!(rude.is_let_in(1).await);
-    rude.next(|frame| frame.kind == GOAWAY).await.expect("it was cut without being asked");
+    rude.until_asked_to_end().await;
     assert!(began.elapsed() >= Duration::from_secs(2));
-    timeout(HANGS, rude.next(|_| false)).await.expect("it was not cut");
-    assert!(began.elapsed() >= Duration::from_secs(4));
+    rude.until_closed().await;
+    assert!(began.elapsed() >= Duration::from_secs(10));
     fixture.client().await.get(get("a")).await.unwrap();
 }
 
@@ -134,11 +159,10 @@ async fn without_a_grace_an_old_connection_ends_with_its_last_stream() {
     let fixture = Fixture::configured(|config| config.limits.connection_age_ms = 2000).await;
     let mut rude = Rude::connect(&fixture).await;
     assert!(rude.is_let_in(1).await);
-    let asked = timeout(HANGS, rude.next(|frame| frame.kind == GOAWAY)).await;
-    asked.expect("it was not asked").expect("it was cut");
-    assert!(timeout(Duration::from_secs(1), rude.next(|_| false)).await.is_err(), "it was cut");
+    rude.until_asked_to_end().await;
+    assert!(timeout(Duration::from_secs(1), rude.until_closed()).await.is_err(), "it was cut");
     rude.send(PING, 0, 0, &[0; 8]).await;
     rude.next(|frame| frame.kind == PING).await.expect("it is not served any more");
     rude.send(RST_STREAM, 0, 1, &CANCEL.to_be_bytes()).await;
-    timeout(HANGS, rude.next(|_| false)).await.expect("it stays open");
+    rude.until_closed().await;
 }
