@@ -130,7 +130,9 @@ impl Context {
                 "if it speaks TLS, say by --ca who signs its certificate; or is it another port than gRPC's?"
             }
             (Some(_), None) => "it may ask for a certificate: give --cert and --key",
-            _ => "it may not trust the certificate of --cert: its log says more",
+            _ => {
+                "it may not trust the certificate of --cert: its log says more at --log-level info"
+            }
         };
         Failure::failed(format!("{address} ends the connection: {}", peer::told(status)))
             .with_hint(hint)

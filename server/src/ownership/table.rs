@@ -221,8 +221,9 @@ impl ShardTable {
             None => Ok(Some(owned)),
             Some(at) => {
                 let message = format!(
-                    "operations: an atomic frame needs all its keys in one shard, and the key of \
-                     operation {at} is in another one than that of operation 0"
+                    "operations: keys that are written as one must be in one shard, but a shard ends \
+                     between the first key and that of operation {at} (counted from 0); `vmemkv shard \
+                     list` shows where"
                 );
                 Err(ApiError::new(ErrorKind::FailedPrecondition, message).with_not_applied())
             }

@@ -1,6 +1,8 @@
 //! What one connection may have: so many streams, for so long. Its frames of HTTP/2 (RFC 9113) are made by hand,
 //! since a library would keep to what the server asks.
 
+#![allow(clippy::big_endian_bytes, reason = "the order of HTTP/2")]
+
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

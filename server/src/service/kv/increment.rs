@@ -55,7 +55,10 @@ pub(super) async fn increment(
 fn refused(why: NotIncremented) -> ApiError {
     let message = match why {
         NotIncremented::NotAnInteger { bytes } => {
-            format!("the value has {bytes} bytes; only an integer of 8 bytes can be incremented")
+            format!(
+                "the value has {bytes} bytes; only an integer of 8 bytes can be incremented: begin a \
+                 counter by incrementing a missing key, not by putting digits"
+            )
         }
         NotIncremented::Overflow => "the sum is beyond the range of 64 bits".to_owned(),
     };
