@@ -11,7 +11,7 @@ use std::ops::Range;
 use super::placement::PAGE;
 use crate::io::File;
 
-/// What is blanked for large records. The zeros behind the last record of a group go to the device in vain.
+/// What is blanked for large records. The piece in which a group ends goes to the device twice, which only a crowd makes up for.
 const PIECE_BYTES: u64 = 64 << 10;
 
 /// How the tail of a segment has moved for a record.
@@ -21,8 +21,8 @@ pub(super) struct Advance {
     pub(super) segment_bytes: u64,
     /// Above the tail are old bytes that are not in memory.
     pub(super) may_hold_old: bool,
-    /// Other records are going to be synced with this one.
-    pub(super) has_company: bool,
+    /// Many records are going to be synced with this one.
+    pub(super) is_crowded: bool,
 }
 
 impl Advance {
@@ -45,7 +45,7 @@ impl Advance {
                 .then(|| start..self.segment_bytes.min(start + bytes))
         };
         let is_large = self.end - self.from >= PIECE_BYTES / 4;
-        let piece = entered(PIECE_BYTES).filter(|_| is_large && self.has_company);
+        let piece = entered(PIECE_BYTES).filter(|_| is_large && self.is_crowded);
         piece.or(entered(PAGE).filter(|_| self.may_hold_old))
     }
 }
@@ -56,11 +56,11 @@ mod tests {
 
     #[test]
     fn only_what_the_tail_has_just_entered_is_blanked() {
-        let due = |from, end, may_hold_old, has_company| {
-            Advance { from, end, segment_bytes: 163_840, may_hold_old, has_company }.due()
+        let due = |from, end, may_hold_old, is_crowded| {
+            Advance { from, end, segment_bytes: 163_840, may_hold_old, is_crowded }.due()
         };
         assert_eq!(due(5000, 70_000, false, true), Some(65_536..131_072));
-        assert_eq!(due(5000, 70_000, false, false), None, "a lone writer");
+        assert_eq!(due(5000, 70_000, false, false), None, "few writers");
         assert_eq!(due(5000, 70_000, true, false), Some(69_632..73_728));
         assert_eq!(due(65_000, 66_000, true, true), Some(65_536..69_632), "a small record");
         assert_eq!(due(65_552, 90_000, false, true), None, "another record is in the piece");

@@ -233,6 +233,30 @@ fn writers_of_a_cold_segment_need_not_read_what_it_held() {
 }
 
 #[test]
+fn large_values_blank_their_piece_only_after_a_sync_that_was_crowded() {
+    let bench = Bench::new();
+    let log = open(&bench.disk, &[]);
+    let value = vec![4; 65_536];
+    let store =
+        || Location(log.store_once(b"key", Value::lasting(&value)).unwrap().count().location);
+    store();
+    let file = bench.disk.open(&path_of(0)).unwrap();
+    let blanks_after = |records| {
+        log.unsynced.sync(&|| Ok(())).unwrap();
+        let last = (1..records).fold(store(), |_, _| store());
+        log.unsynced.sync(&|| Ok(())).unwrap();
+        // The last byte of the piece in which the next record ends.
+        let at = (last.offset() + 2 * last.allocated()).next_multiple_of(65_536) - 1;
+        let mut byte = [0xff];
+        file.write_at(at, &byte).unwrap();
+        store();
+        file.read_at(at, &mut byte).unwrap();
+        byte == [0]
+    };
+    assert_eq!([1, 2, 3, 2].map(blanks_after), [false, false, true, false]);
+}
+
+#[test]
 fn small_values_that_are_written_once_blank_only_the_pages_that_they_reach() {
     let bench = Bench::new();
     let log = open(&bench.disk, &[]);

@@ -29,6 +29,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::io::{Disk, File};
 use crate::types::{Value, ValueAt};
 
+/// Most records of a sync that are no crowd: those of two writers.
+const FEW_RECORDS: usize = 2;
+
 /// What was written and is not durable yet; shared with the flusher of the log.
 pub(crate) struct Unsynced {
     disk: Arc<dyn Disk>,
@@ -36,6 +39,8 @@ pub(crate) struct Unsynced {
     /// The list has something. Relaxed: set before a log record is published, which the flusher
     /// sees before it looks here; cleared under the list's lock.
     any: AtomicBool,
+    /// The last sync had more than [`FEW_RECORDS`]. Relaxed: a hint that orders nothing.
+    is_crowded: AtomicBool,
     /// A sync failed: pages only look clean, so none may succeed any more. Relaxed: whoever
     /// sees it late fails at its own next sync.
     pub(super) failed: AtomicBool,
@@ -46,17 +51,25 @@ struct List {
     ranges: Vec<(Arc<dyn File>, Range<u64>)>,
     /// Names of files that no sync of the folder covers.
     folder: bool,
+    records: usize,
 }
 
 impl Unsynced {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
-        Self { disk, list: Mutex::default(), any: false.into(), failed: false.into() }
+        Self {
+            disk,
+            list: Mutex::default(),
+            any: false.into(),
+            is_crowded: false.into(),
+            failed: false.into(),
+        }
     }
 
-    /// Puts a range of a file on the list, whole pages.
-    fn add(&self, file: &Arc<dyn File>, range: Range<u64>) {
+    /// Puts a range of a file with so many records on the list, whole pages.
+    fn add(&self, file: &Arc<dyn File>, range: Range<u64>, records: usize) {
         let range = range.start / PAGE * PAGE..range.end.next_multiple_of(PAGE);
         let mut list = self.list.lock();
+        list.records += records;
         let ranges = &mut list.ranges;
         match ranges.iter_mut().rev().find(|(known, _)| Arc::ptr_eq(known, file)) {
             Some((_, known)) => {
@@ -70,25 +83,26 @@ impl Unsynced {
 
     /// Puts a segment on the list that records are going to be written to: its header, and its name.
     pub(super) fn add_segment(&self, file: &Arc<dyn File>) {
-        self.add(file, 0..PAGE);
+        self.add(file, 0..PAGE, 0);
         self.list.lock().folder = true;
     }
 
-    /// Whether anything waits for a sync.
-    pub(super) fn has_any(&self) -> bool {
-        self.any.load(Ordering::Relaxed)
+    /// Whether many records share a sync, as far as the last one shows.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.is_crowded.load(Ordering::Relaxed)
     }
 
     /// Makes everything durable that was put on the list before; if there is any, it calls `first`. An error is for good.
     pub(crate) fn sync(&self, first: &dyn Fn() -> Result<()>) -> Result<()> {
-        if !self.has_any() {
+        if !self.any.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let List { ranges, folder } = {
+        let List { ranges, folder, records } = {
             let mut list = self.list.lock();
             self.any.store(false, Ordering::Relaxed);
             std::mem::take(&mut *list)
         };
+        self.is_crowded.store(records > FEW_RECORDS, Ordering::Relaxed);
         if self.failed.load(Ordering::Relaxed) {
             let what = "an earlier sync of the value log failed";
             return Err(Error::new(ErrorKind::ReadOnly, what));
@@ -183,7 +197,7 @@ impl ValueLog {
                 at += bytes.len() as u64;
             }
         }
-        self.unsynced.add(file, start..at);
+        self.unsynced.add(file, start..at, 1);
         Ok(Stored { allocation, crc: crc_of_record(&header) })
     }
 

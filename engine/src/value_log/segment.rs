@@ -206,11 +206,6 @@ impl Segment {
         self.live().min(used.saturating_sub(self.expiries.expired(now_ms)))
     }
 
-    /// Allocations under way, as a hint.
-    pub(super) fn pending(&self) -> u32 {
-        self.pending.load(Ordering::Relaxed)
-    }
-
     pub(super) fn begin_pending(&self) {
         self.pending.fetch_add(1, Ordering::Relaxed);
     }

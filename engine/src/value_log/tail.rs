@@ -212,7 +212,7 @@ impl ValueLog {
                 segment_bytes: self.segment_bytes,
                 // Relaxed: changed under the tail's lock.
                 may_hold_old: segment.may_hold_old.load(Ordering::Relaxed),
-                has_company: segment.pending() > 1 || self.unsynced.has_any(),
+                is_crowded: self.unsynced.is_crowded(),
             };
             advance.blank(&**file);
         }

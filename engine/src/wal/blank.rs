@@ -1,4 +1,4 @@
-//! Zeros ahead of the log, in files that are new.
+//! Zeros ahead of the log: in files that are new, and in the page that it enters.
 //!
 //! The first write to blocks that were only allocated changes what the file system knows of them. A sync
 //! then waits for the file system's own log, and on ext4 for what others have just written to new places:
@@ -6,8 +6,13 @@
 //! first, a little with each group, and lets the device take them when it has time. Files that are used
 //! again need none.
 //!
-//! Invariants: zeros go only behind the page in which the log ends, where no record is yet; a failure is one
+//! But those have mostly left the page cache, and a write to a part of a page would wait for the disk to read it. So
+//! that page is written as a whole first.
+//!
+//! Invariants: zeros go only into pages in which no record is yet; a failure is one
 //! of the log, which is to be written there next.
+
+use std::ops::Range;
 
 use crate::error::{Error, Result};
 use crate::io::File;
@@ -51,6 +56,17 @@ impl Blank {
         (self.bytes / PIECES).clamp(PAGE_BYTES, PIECE_BYTES)
     }
 
+    /// Before a group is written to `group` in this file: blanks the page in which it ends, if that is new to the log.
+    pub(super) fn enter_page(&self, file: &dyn File, group: Range<u64>) -> Result<()> {
+        let start = group.end / PAGE_BYTES * PAGE_BYTES;
+        if !group.contains(&start) {
+            return Ok(());
+        }
+        let len = PAGE_BYTES.min(self.bytes.saturating_sub(start));
+        let written = file.write_at(start, &ZEROS[..len as usize]);
+        written.map_err(|error| Error::io("write", file.path(), &error))
+    }
+
     /// Writes a piece of zeros behind `end`, where the log ends in this file.
     pub(super) fn write_piece(&mut self, file: &dyn File, end: u64) -> Result<()> {
         let start = self.written_to.max(end.next_multiple_of(PAGE_BYTES));
@@ -91,5 +107,26 @@ mod tests {
         blank.write_piece(&*file, 0).unwrap();
         assert_eq!((file.len().unwrap(), blank.piece_bytes()), (bytes + 1, 0));
         assert_eq!(Blank::recycled(bytes).piece_bytes(), 0);
+    }
+
+    #[test]
+    fn a_page_is_blanked_only_by_the_group_that_enters_it_and_leaves_a_part_of_it() {
+        const BYTES: usize = 10_000;
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsDisk::new(dir.path()).create(Path::new("a")).unwrap();
+        let blanked = |group| {
+            let mut bytes = [7; BYTES];
+            file.write_at(0, &bytes).unwrap();
+            Blank::recycled(BYTES as u64).enter_page(&*file, group).unwrap();
+            assert_eq!(file.len().unwrap(), BYTES as u64);
+            file.read_at(0, &mut bytes).unwrap();
+            let is_zero = |byte: &u8| *byte == 0;
+            Some(bytes.iter().position(is_zero)?..bytes.iter().rposition(is_zero)? + 1)
+        };
+        assert_eq!(blanked(4000..4104), Some(4096..8192));
+        assert_eq!(blanked(4096..4104), Some(4096..8192));
+        assert_eq!(blanked(4104..5000), None, "a record is there");
+        assert_eq!(blanked(4000..8192), None, "nothing is written in part");
+        assert_eq!(blanked(4000..9000), Some(8192..BYTES), "the file ends");
     }
 }

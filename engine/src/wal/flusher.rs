@@ -318,6 +318,7 @@ impl Flusher {
 
     fn write(&self, end: u64) -> Result<()> {
         let mut offset = self.active.header.offset_of(self.head);
+        self.active.blank.enter_page(&*self.active.file, offset..offset + (end - self.head))?;
         // SAFETY: `[head, end)` is published, so it is the flusher's, and nothing is written to
         // it while the slices live.
         for piece in unsafe { self.shared.ring.pieces(self.head, end) } {
