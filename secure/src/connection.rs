@@ -2,7 +2,7 @@
 //!
 //! Invariants: accepting it waits for nobody: TLS is agreed on when it is first read or written; whoever has
 //! not done so in [`GREETING`] is cut off, and so is who [asks for nothing](Quiet) then; what is refused is never
-//! read from.
+//! read from; after its last word it is read from for up to [`LINGER`], and what comes is dropped.
 
 use std::future::Future as _;
 use std::io;
@@ -28,6 +28,10 @@ use crate::wire::Door;
 /// How long the other side may take until TLS is agreed on.
 const GREETING: Duration = Duration::from_secs(10);
 
+/// How long the other side may take to close, once this one has. A socket that is closed answers whatever still comes,
+/// an update of a window say, with a reset, and the other side then loses the answers that it has not read (RFC 9112, 9.6).
+const LINGER: Duration = Duration::from_secs(1);
+
 /// A connection that was accepted, in clear text or by TLS.
 pub struct Connection {
     state: State,
@@ -35,6 +39,8 @@ pub struct Connection {
     quiet: Quiet,
     /// Given back at the end; a refused one has none.
     place: Option<Place>,
+    /// The end of [`LINGER`], once this side has closed.
+    linger: Option<Pin<Box<Sleep>>>,
 }
 
 enum State {
@@ -53,7 +59,13 @@ impl Connection {
     /// In clear text.
     pub(crate) fn clear(door: Door, stream: TcpStream, place: Place) -> Self {
         let caller = caller(&stream, true, Arc::clone(&place.load));
-        Self { caller, state: State::Clear(stream), quiet: Quiet::of(door), place: Some(place) }
+        Self {
+            caller,
+            state: State::Clear(stream),
+            quiet: Quiet::of(door),
+            place: Some(place),
+            linger: None,
+        }
     }
 
     /// By TLS; call it within a runtime.
@@ -67,14 +79,14 @@ impl Connection {
         let accept = TlsAcceptor::from(config).accept(stream);
         let late = Box::pin(tokio::time::sleep(GREETING));
         let state = State::Greeting(Box::new(Greeting { accept, late }));
-        Self { caller, state, quiet: Quiet::of(door), place: Some(place) }
+        Self { caller, state, quiet: Quiet::of(door), place: Some(place), linger: None }
     }
 
     /// Refuses whoever it is: there is no place, or the port must not be served in clear text, and cannot be
     /// otherwise.
     pub(crate) fn refused(door: Door, stream: &TcpStream) -> Self {
         let (caller, quiet) = (caller(stream, false, Arc::default()), Quiet::of(door));
-        Self { caller, state: State::Refused, quiet, place: None }
+        Self { caller, state: State::Refused, quiet, place: None, linger: None }
     }
 
     /// What an operation says; one that waits for too long is the last.
@@ -99,6 +111,25 @@ impl Connection {
             tracing::debug!(peer = ?self.caller.tcp.remote_addr, "a connection gives way");
             (self.state, self.place) = (State::Refused, None);
         }
+    }
+
+    /// Drops what comes until the other side has closed too, or [`LINGER`] is over.
+    fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let stream = match &mut self.state {
+            State::Clear(stream) => stream,
+            State::Secure(stream) => stream.get_mut().0,
+            State::Greeting(_) | State::Refused => return Poll::Ready(()),
+        };
+        let linger = self.linger.get_or_insert_with(|| Box::pin(tokio::time::sleep(LINGER)));
+        let mut dropped = [0; 4096];
+        while linger.as_mut().poll(cx).is_pending() {
+            let mut buf = ReadBuf::new(&mut dropped);
+            let read = ready!(Pin::new(&mut *stream).poll_read(cx, &mut buf));
+            if read.is_err() || buf.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(())
     }
 
     /// Before each read and write: gives way, or agrees on TLS, if that is still to be done.
@@ -215,12 +246,15 @@ impl AsyncWrite for Connection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.give_way(cx);
-        match &mut self.state {
-            State::Clear(stream) => Pin::new(stream).poll_shutdown(cx),
-            State::Secure(stream) => Pin::new(stream).poll_shutdown(cx),
-            // There is nothing to say to the other side.
-            State::Greeting(_) | State::Refused => Poll::Ready(Ok(())),
+        if self.linger.is_none() {
+            match &mut self.state {
+                State::Clear(stream) => ready!(Pin::new(stream).poll_shutdown(cx))?,
+                State::Secure(stream) => ready!(Pin::new(stream).poll_shutdown(cx))?,
+                // There is nothing to say to the other side.
+                State::Greeting(_) | State::Refused => {}
+            }
         }
+        self.poll_closed(cx).map(Ok)
     }
 }
 

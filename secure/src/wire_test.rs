@@ -298,3 +298,21 @@ async fn what_is_wrong_with_a_file_is_said() {
     let other = error(&ca, &cert, &path("client.key"));
     assert!(other.contains("client.key") && other.contains("does not go with"), "{other}");
 }
+
+#[tokio::test]
+async fn a_closed_connection_waits_for_the_other_side_but_not_for_ever() {
+    for closes_too in [true, false] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut server = Wire::default().accept(Door::Clients, listener.accept().await.unwrap().0);
+        let mut closing = Box::pin(server.shutdown());
+        let is_over = tokio::time::timeout(Duration::ZERO, &mut closing).await.is_ok();
+        assert!(!is_over, "what the client still says would be answered by a reset");
+        assert_eq!(client.read(&mut [0]).await.unwrap(), 0, "the client is told at once");
+        client.write_all(b"an update of a window").await.unwrap();
+        if closes_too {
+            client.shutdown().await.unwrap();
+        }
+        tokio::time::timeout(Duration::from_secs(60), closing).await.unwrap().unwrap();
+    }
+}
