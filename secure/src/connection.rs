@@ -30,7 +30,8 @@ const GREETING: Duration = Duration::from_secs(10);
 
 /// How long the other side may take to close, once this one has. A socket that is closed answers whatever still comes,
 /// an update of a window say, with a reset, and the other side then loses the answers that it has not read (RFC 9112, 9.6).
-const LINGER: Duration = Duration::from_secs(1);
+/// Shorter than the second that a port for metrics gets to end: an idle HTTP client does not close.
+pub(crate) const LINGER: Duration = Duration::from_millis(500);
 
 /// A connection that was accepted, in clear text or by TLS.
 pub struct Connection {

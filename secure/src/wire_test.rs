@@ -301,7 +301,8 @@ async fn what_is_wrong_with_a_file_is_said() {
 
 #[tokio::test]
 async fn a_closed_connection_waits_for_the_other_side_but_not_for_ever() {
-    for closes_too in [true, false] {
+    let time_to_close = async |closes_too| {
+        let began = std::time::Instant::now();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut server = Wire::default().accept(Door::Clients, listener.accept().await.unwrap().0);
@@ -314,5 +315,14 @@ async fn a_closed_connection_waits_for_the_other_side_but_not_for_ever() {
             client.shutdown().await.unwrap();
         }
         tokio::time::timeout(Duration::from_secs(60), closing).await.unwrap().unwrap();
+        began.elapsed()
+    };
+    assert!(time_to_close(false).await >= crate::connection::LINGER);
+    // A busy machine may hold up some.
+    for _ in 0..10 {
+        if time_to_close(true).await < crate::connection::LINGER {
+            return;
+        }
     }
+    panic!("it waits for who has closed");
 }
