@@ -44,8 +44,8 @@ pub(crate) fn check(disk: &dyn Disk, options: &Options) -> Result<()> {
             || name.starts_with(IDENTITY)
     };
     if let Some(other) = names.iter().find(|name| !started_by_us(name)) {
-        let what =
-            format!("holds \"{other}\" and is no vmemkv directory; give an empty or a new one");
+        let advice = if options.create { "; give an empty or a new one" } else { "" };
+        let what = format!("holds \"{other}\" and is no vmemkv directory{advice}");
         return Err(Error::foreign(root, what));
     }
     if !options.create {

@@ -6,8 +6,8 @@
 use std::time::Instant;
 
 use super::reserves::{
-    Limits, Sizes, allowance, least_checkpoint_bytes, limits, most_checkpoint_bytes, pause_us,
-    reserves,
+    Limits, Sizes, advance, allowance, least_checkpoint_bytes, limits, most_checkpoint_bytes,
+    pause_us, reserves,
 };
 use crate::core::Core;
 use crate::stats::DiskStats;
@@ -138,7 +138,11 @@ impl Core {
         // What a backup holds is dead space that nothing gives back before its end.
         let helps = helps && !(is_debt && self.backups.is_running());
         let beyond = space.grown_in_debt(in_use, allowed);
-        let pause = if helps { pause_us(headroom, beyond, limits.slow_below) } else { 0 };
+        let pause_at = |room| if helps { pause_us(room, beyond, limits.slow_below) } else { 0 };
+        let is_slow = pause_at(headroom) > 0;
+        space.is_slow.store(is_slow, Ordering::Relaxed);
+        let advanced = if is_slow && is_debt { advance(headroom, log.empty_bytes()) } else { 0 };
+        let pause = pause_at(beside_reserve.min(headroom + advanced));
         // Dead space is reclaimed below `reclaim_below`, which is no reason for haste.
         let short_below = limits.slow_below + (limits.reclaim_below - limits.slow_below) / 4;
         space.is_short.store(headroom < short_below, Ordering::Relaxed);

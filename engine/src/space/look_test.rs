@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use super::Found;
+use super::reserves::pause_us as pause_of;
 use crate::api::Condition;
 use crate::core::Core;
 use crate::error::{ErrorKind, Result};
@@ -79,4 +81,31 @@ fn writers_wait_while_a_job_that_looks_has_lost_its_processor() {
         (free, Scheduler::start(&core).unwrap())
     });
     assert!(free >= reserve, "{free} bytes were left of a reserve of {reserve}");
+}
+
+#[test]
+fn puts_pause_later_when_a_checkpoint_would_free_much() {
+    let dir = scratch_dir();
+    let options = Options {
+        value_segment_bytes: (8 << 20) + (64 << 10),
+        checkpoint_wal_bytes: 12 << 20,
+        write_once_bytes: 16 << 10,
+        background: true,
+        ..Options::for_tests()
+    };
+    let core = recovery::open(Arc::new(OsDisk::new(dir.path())), options).unwrap();
+    // All segments but the last are empty.
+    let overwrite = || {
+        core.put(b"key", &vec![7; 1 << 20], &Condition::None).unwrap();
+        (core.look(), core.space.pause_us.load(Ordering::Relaxed))
+    };
+    loop {
+        let (Found { headroom, limits, .. }, pause_us) = overwrite();
+        assert_eq!(core.space.slows_writers(), headroom < limits.slow_below, "{headroom}");
+        if core.space.slows_writers() {
+            let expected = headroom + core.store.value_log.empty_bytes().min(headroom);
+            assert!(headroom > 0 && expected > headroom, "{headroom} of {limits:?}");
+            break assert_eq!(pause_us, pause_of(expected, 0, limits.slow_below));
+        }
+    }
 }

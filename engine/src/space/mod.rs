@@ -57,6 +57,8 @@ pub(crate) struct Space {
     opened: Instant,
     refused: AtomicBool,
     pause_us: AtomicU64,
+    /// Puts pause, or would but for what the next checkpoint frees.
+    is_slow: AtomicBool,
     /// The pause is for the allowance's sake, not the disk's.
     pause_is_debt: AtomicBool,
     /// Bytes written (see [`Core::written_bytes`]) at which a put looks again.
@@ -95,6 +97,7 @@ impl Space {
             opened: Instant::now(),
             refused: false.into(),
             pause_us: 0.into(),
+            is_slow: false.into(),
             pause_is_debt: false.into(),
             next_look: 0.into(),
             vouched: 0.into(),
@@ -123,9 +126,9 @@ impl Space {
         self.is_full() || self.is_short.load(Ordering::Relaxed)
     }
 
-    /// Whether writers are slowed or refused for want of space.
+    /// Whether writers are slowed or refused for want of space, or count on the next checkpoint.
     pub(crate) fn slows_writers(&self) -> bool {
-        self.is_full() || self.pause_us.load(Ordering::Relaxed) > 0
+        self.is_full() || self.is_slow.load(Ordering::Relaxed)
     }
 
     /// Keeps more of the log until the answer is dropped.

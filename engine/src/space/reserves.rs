@@ -77,6 +77,12 @@ pub(crate) fn allowance(sizes: &Sizes, live: u64, percent: u32, other: u64) -> u
     live.saturating_add(spare).max(least)
 }
 
+/// What puts may count as headroom beside `headroom` below the allowance, while `emptied` bytes wait for a checkpoint:
+/// to slow them down gives reclaiming no time that it needs. Nothing once the files are as large as they may be.
+pub(crate) fn advance(headroom: u64, emptied: u64) -> u64 {
+    emptied.min(headroom)
+}
+
 /// Longest pause of one put in the slow zone, in microseconds.
 const MOST_PAUSE_US: u64 = 4000;
 
@@ -197,6 +203,13 @@ mod tests {
         let sizes = Sizes { value_segment: 8 * MIB, wal_segment: 8 * MIB, ..SIZES };
         let spare = |live| allowance(&sizes, live, 48, 32 * MIB) - live;
         assert_eq!([15, 500, 600].map(|mib| spare(mib * MIB) / MIB), [256, 256, 288]);
+    }
+
+    #[test]
+    fn what_is_emptied_spares_puts_a_pause_but_not_at_the_allowance() {
+        let pause = |headroom, emptied| pause_us(headroom + advance(headroom, emptied), 0, 100);
+        assert_eq!([0, 25, 50].map(|emptied| pause(50, emptied)), [1000, 250, 0]);
+        assert_eq!([25, 0].map(|headroom| pause(headroom, 900)), [1000, MOST_PAUSE_US]);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use super::placement::PAGE;
+use super::placement::{LARGE_RECORD_BYTES, PAGE};
 use crate::io::File;
 
 /// What is blanked for large records. The piece in which a group ends goes to the device twice, which only a crowd makes up for.
@@ -44,7 +44,7 @@ impl Advance {
                 .contains(&start)
                 .then(|| start..self.segment_bytes.min(start + bytes))
         };
-        let is_large = self.end - self.from >= PIECE_BYTES / 4;
+        let is_large = self.end - self.from >= LARGE_RECORD_BYTES;
         let piece = entered(PIECE_BYTES).filter(|_| is_large && self.is_crowded);
         piece.or(entered(PAGE).filter(|_| self.may_hold_old))
     }

@@ -17,15 +17,15 @@ use std::sync::atomic::Ordering;
 
 use super::ValueLog;
 use super::location::Location;
-use super::placement::{PAGE, place};
-use super::segment::FIRST_RECORD;
+use super::placement::{LARGE_RECORD_BYTES, PAGE, place};
+use super::segment::{FIRST_RECORD, Segment};
 use super::tail::Purpose;
 use crate::error::{Error, ErrorKind, Result};
-use crate::io::sync_in_pieces;
+use crate::io::{File, sync_in_pieces};
 
-/// Bytes of one write to a segment: a page, for the reason that [`write_by_page`](super::tail::write_by_page)
-/// has.
-const WRITE_BYTES: usize = PAGE as usize;
+/// Bytes of one write of large records. Others go by the page, for the reason that
+/// [`write_by_page`](super::tail::write_by_page) has.
+const LARGE_WRITE_BYTES: u64 = 256 << 10;
 
 /// The part of a batch that lies in one segment, in bytes of the segment.
 struct Piece {
@@ -50,6 +50,7 @@ pub(crate) struct CopyBatch<'a> {
     log: &'a ValueLog,
     pieces: Vec<Piece>,
     buffer: Vec<u8>,
+    records: u64,
 }
 
 impl ValueLog {
@@ -57,7 +58,7 @@ impl ValueLog {
     pub(crate) fn begin_copy(&self, mut buffer: Vec<u8>) -> CopyBatch<'_> {
         debug_assert!(self.tail.lock().copying.is_empty(), "one batch at a time");
         buffer.clear();
-        CopyBatch { log: self, pieces: Vec::new(), buffer }
+        CopyBatch { log: self, pieces: Vec::new(), buffer, records: 0 }
     }
 }
 
@@ -72,6 +73,7 @@ impl CopyBatch<'_> {
                 && let Some(start) = place(u64::from(piece.end), len, bytes)
             {
                 piece.end = (start + len) as u32;
+                self.records += 1;
                 let in_buffer = piece.start + (start as u32 - piece.from) as usize;
                 self.buffer.resize(in_buffer + len as usize, 0);
                 let global = u64::from(piece.segment) * bytes + start;
@@ -111,36 +113,52 @@ impl CopyBatch<'_> {
     /// `between` is called between two steps with the bytes that were written, and with those that
     /// were handed to the device; it may sleep. A failed write changes nothing; after a failed sync
     /// ([`sync_has_failed`](ValueLog::sync_has_failed)) the caller must take no more writes.
-    pub(crate) fn seal(&mut self, between: &mut dyn FnMut(u64, u64)) -> Result<()> {
+    ///
+    /// `is_urgent`: writers are short of space. Large records then go to the device as they are written, and others' syncs
+    /// wait behind them; else each piece waits for the last, and so behind a sync of the log.
+    pub(crate) fn seal(
+        &mut self,
+        is_urgent: bool,
+        between: &mut dyn FnMut(u64, u64),
+    ) -> Result<()> {
         let log = self.log;
         if log.sync_has_failed() {
             let what = "an earlier sync of the value log failed";
             return Err(Error::new(ErrorKind::ReadOnly, what));
         }
+        let failed_sync = |file: &dyn File, error| {
+            log.unsynced.failed.store(true, Ordering::Relaxed);
+            Error::sync(file.path(), &error)
+        };
+        let are_large = self.buffer.len() as u64 >= self.records * LARGE_RECORD_BYTES;
+        let write_bytes = if are_large { LARGE_WRITE_BYTES } else { PAGE };
+        let hands_over = are_large && is_urgent;
         for piece in self.pieces.iter().filter(|piece| piece.end > piece.from) {
-            let Some(segment) = log.segment(piece.segment) else { continue };
-            let bytes = &self.buffer[piece.in_buffer()];
-            for (number, part) in bytes.chunks(WRITE_BYTES).enumerate() {
-                let at = u64::from(piece.from) + (number * WRITE_BYTES) as u64;
-                segment
-                    .file
-                    .write_at(at, part)
-                    .map_err(|error| Error::io("write", segment.file.path(), &error))?;
-                between(part.len() as u64, 0);
+            let Some(Segment { file, .. }) = log.segment(piece.segment) else { continue };
+            let (mut at, mut rest) = (u64::from(piece.from), &self.buffer[piece.in_buffer()]);
+            while !rest.is_empty() {
+                let len = (write_bytes - at % write_bytes).min(rest.len() as u64);
+                let (part, behind) = rest.split_at(len as usize);
+                file.write_at(at, part).map_err(|error| Error::io("write", file.path(), &error))?;
+                if hands_over {
+                    file.begin_write_back(at, len).map_err(|error| failed_sync(&**file, error))?;
+                }
+                between(len, if hands_over { len } else { 0 });
+                (at, rest) = (at + len, behind);
             }
         }
         let between = RefCell::new(between);
         for piece in self.pieces.iter().filter(|piece| piece.end > piece.from) {
-            let Some(segment) = log.segment(piece.segment) else { continue };
+            let Some(Segment { file, synced, .. }) = log.segment(piece.segment) else { continue };
             // From 0 in a new one: its header, too.
-            let from = u64::from(segment.synced.load(Ordering::Relaxed));
+            let from = u64::from(synced.load(Ordering::Relaxed));
             let end = u64::from(piece.sealed_end());
-            let synced =
-                sync_in_pieces(&*segment.file, from, end, &|bytes| between.borrow_mut()(0, bytes));
-            if let Err(error) = synced {
-                log.unsynced.failed.store(true, Ordering::Relaxed);
-                return Err(Error::sync(segment.file.path(), &error));
-            }
+            let synced = if hands_over {
+                file.sync_range(from, end - from)
+            } else {
+                sync_in_pieces(&**file, from, end, &|bytes| between.borrow_mut()(0, bytes))
+            };
+            synced.map_err(|error| failed_sync(&**file, error))?;
             between.borrow_mut()(0, 0);
         }
         // Under the lock: a checkpoint that sees the tail sees the floor, too.

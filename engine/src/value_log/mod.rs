@@ -57,6 +57,8 @@ mod tail;
 mod tail_writer;
 #[cfg(test)]
 mod value_log_test;
+#[cfg(test)]
+mod write_back_test;
 
 use crate::sync::primitives::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

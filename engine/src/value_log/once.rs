@@ -21,7 +21,7 @@ use crate::sync::primitives::atomic::{AtomicBool, Ordering};
 
 use super::ValueLog;
 use super::location::Location;
-use super::placement::PAGE;
+use super::placement::{LARGE_RECORD_BYTES, PAGE};
 use super::record::{HEADER, Record, check_record, crc_of_record, encode_header};
 use super::segment::{FOLDER, Segment, check_file, is_ours, path_of};
 use super::tail::{Allocation, Purpose};
@@ -31,6 +31,9 @@ use crate::types::{Value, ValueAt};
 
 /// Most records of a sync that are no crowd: those of two writers.
 const FEW_RECORDS: usize = 2;
+/// What large records have filled goes to the device in such pieces, while the rest of their group is written. One
+/// request for each record costs more than it gains.
+const HANDED_BYTES: u64 = 256 << 10;
 
 /// What was written and is not durable yet; shared with the flusher of the log.
 pub(crate) struct Unsynced {
@@ -85,6 +88,18 @@ impl Unsynced {
     pub(super) fn add_segment(&self, file: &Arc<dyn File>) {
         self.add(file, 0..PAGE, 0);
         self.list.lock().folder = true;
+    }
+
+    /// Lets the device begin with the pieces that a large record has completed. A failure is one of the next sync.
+    fn hand_over(&self, file: &dyn File, record: Range<u64>) {
+        let [start, end] = [record.start, record.end].map(|at| at / HANDED_BYTES * HANDED_BYTES);
+        if record.end - record.start >= LARGE_RECORD_BYTES
+            && start < end
+            && let Err(error) = file.begin_write_back(start, end - start)
+        {
+            tracing::error!(file = %file.path().display(), %error, "cannot write values back");
+            self.failed.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Whether many records share a sync, as far as the last one shows.
@@ -197,6 +212,7 @@ impl ValueLog {
                 at += bytes.len() as u64;
             }
         }
+        self.unsynced.hand_over(&**file, start..at);
         self.unsynced.add(file, start..at, 1);
         Ok(Stored { allocation, crc: crc_of_record(&header) })
     }

@@ -9,6 +9,8 @@ use super::location::RECORD_ALIGN;
 
 /// The unit of the page cache and of base lengths.
 pub(super) const PAGE: u64 = 4096;
+/// Records from this size on are written in pieces larger than a page.
+pub(super) const LARGE_RECORD_BYTES: u64 = 16 << 10;
 /// Most bytes left unused at the end of a page.
 const MAX_WASTE: u64 = PAGE / 16;
 

@@ -8,6 +8,7 @@
 //! written or synced again (a second sync may succeed although the data is lost).
 
 use crate::sync::primitives::atomic::Ordering;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -176,14 +177,15 @@ impl Flusher {
         self.unsynced_since.get_or_insert_with(Instant::now);
         let started = Instant::now();
         let is_synced = self.is_sync_due();
-        if is_synced {
-            self.sync()?;
-        }
+        let had_values = is_synced && self.sync()?;
         let sync_time = if is_synced { started.elapsed() } else { Duration::ZERO };
         // Those of this group, who write again, and those who came meanwhile. Before the first of them
         // wakes up: who has written again already would count twice, and the next group wait for nobody.
         self.group_delay.wrote(records + self.published(u64::MAX).1, sync_time);
         self.shared.spin.wrote(self.group_delay.expected(), sync_time);
+        if had_values {
+            self.shared.spin.wrote_values(self.group_delay.expected(), sync_time);
+        }
         if !self.tell() {
             return Ok(Round::Poisoned);
         }
@@ -331,19 +333,23 @@ impl Flusher {
         Ok(())
     }
 
-    /// Makes everything durable that is written, the values that it refers to first.
-    fn sync(&mut self) -> Result<()> {
+    /// Makes everything durable that is written, the values that it refers to first; whether there were any.
+    fn sync(&mut self) -> Result<bool> {
         let ActiveSegment { file, header, .. } = &self.active;
         let failed = |error| Error::io("sync", file.path(), &error);
         // The device takes the records while the values are synced. One that is there before its value is torn.
         let (offset, len) = (header.offset_of(self.synced), self.head - self.synced);
-        (self.shared.sync_values)(&|| file.begin_write_back(offset, len).map_err(failed))?;
+        let had_values = Cell::new(false);
+        (self.shared.sync_values)(&|| {
+            had_values.set(true);
+            file.begin_write_back(offset, len).map_err(failed)
+        })?;
         let started = Instant::now();
         file.sync().map_err(failed)?;
         self.shared.counters.synced(started);
         self.synced = self.head;
         self.unsynced_since = None;
-        Ok(())
+        Ok(had_values.get())
     }
 
     /// Begins a new segment at `head`, once everything before is durable. A crash leaves a file whose

@@ -58,6 +58,8 @@ mod append_test;
 mod codec_test;
 #[cfg(test)]
 mod crash_test;
+#[cfg(test)]
+mod early_write_test;
 #[cfg(all(test, shuttle))]
 mod explore_test;
 #[cfg(test)]

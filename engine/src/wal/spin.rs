@@ -4,7 +4,8 @@
 //! and its own. With many writers a group shares them, and the processors have better things to do.
 //!
 //! Invariants: only a hint: whoever spins in vain sleeps as it would have; nobody spins for a slow disk; a spinning
-//! thread lets others have its processor, and once one has kept it, nobody spins for some [`BUSY_GROUPS`].
+//! thread lets others have its processor, and once one has kept it, nobody spins for some [`BUSY_GROUPS`]; after a
+//! [`STOP`], two writers of large values do not for [`REST_PER_STOP`] times as long.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -23,6 +24,13 @@ const KEPT: Duration = Duration::from_micros(500);
 /// Groups without spinning then: few after a single hiccup, four times as many each time that it happens again soon, for a
 /// trial costs a writer some milliseconds.
 const BUSY_GROUPS: RangeInclusive<u64> = 16..=1024;
+/// No other thread keeps a processor for so long: the machine, or its control group, has used up its quota.
+const STOP: Duration = Duration::from_millis(10);
+/// Time of syncs without spinning for each of a stop. A virtual disk takes its share of the quota by the byte, and beside
+/// large values two who spin lose more by stops than by waking up.
+const REST_PER_STOP: u32 = 32;
+/// The process may have been suspended, too.
+const LONGEST_REST: Duration = Duration::from_secs(1);
 
 /// What writers and the flusher know of each other. All is relaxed: it orders nothing.
 pub(super) struct Spin {
@@ -35,6 +43,8 @@ pub(super) struct Spin {
     busy_groups: AtomicU64,
     /// How many they were last, less the groups that were spun for since.
     last_busy_groups: AtomicU64,
+    /// What is left of the rest after a stop.
+    rest_ns: AtomicU64,
 }
 
 impl Spin {
@@ -51,6 +61,7 @@ impl Spin {
             has_spun: AtomicBool::new(false),
             busy_groups: AtomicU64::new(0),
             last_busy_groups: AtomicU64::new(0),
+            rest_ns: AtomicU64::new(0),
         }
     }
 
@@ -67,6 +78,15 @@ impl Spin {
         let pays = !is_busy && (1..=self.most_writers).contains(&writers) && sync <= LONGEST_SYNC;
         let patience = if pays { 2 * sync } else { Duration::ZERO };
         self.patience_ns.store(patience.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    /// Behind [`wrote`](Self::wrote), if that group had values that are written once.
+    pub(super) fn wrote_values(&self, writers: u64, sync: Duration) {
+        let rest_ns = self.rest_ns.load(Ordering::Relaxed);
+        if rest_ns > 0 && writers > 1 {
+            self.rest_ns.store(rest_ns.saturating_sub(sync.as_nanos() as u64), Ordering::Relaxed);
+            self.patience_ns.store(0, Ordering::Relaxed);
+        }
     }
 
     /// A writer waits for its group without sleeping, for a while, if that pays.
@@ -92,12 +112,17 @@ impl Spin {
             yield_now();
             let before = std::mem::replace(&mut looked, began.elapsed());
             if looked - before > KEPT {
-                self.back_off();
+                self.back_off(looked - before);
             }
         }
     }
 
-    fn back_off(&self) {
+    /// A thread that spun was without a processor for the time `away`.
+    fn back_off(&self, away: Duration) {
+        if away >= STOP {
+            let rest = away.saturating_mul(REST_PER_STOP).min(LONGEST_REST);
+            self.rest_ns.store(rest.as_nanos() as u64, Ordering::Relaxed);
+        }
         if self.busy_groups.load(Ordering::Relaxed) == 0 {
             let groups = 4 * self.last_busy_groups.load(Ordering::Relaxed);
             let groups = groups.clamp(*BUSY_GROUPS.start(), *BUSY_GROUPS.end());
@@ -158,5 +183,23 @@ mod tests {
             (0..).take_while(is_quiet).count()
         };
         assert_eq!([1, 0, 0, 0, 0, 2000].map(groups_without), [16, 60, 236, 940, 1024, 16]);
+    }
+
+    #[test]
+    fn after_a_stop_two_writers_of_large_values_rest_for_many_times_as_long() {
+        let groups_without = |away_ms, writers| {
+            let spin = Spin::of(MOST_WRITERS);
+            spin.back_off(Duration::from_millis(away_ms));
+            (0..=*BUSY_GROUPS.start()).for_each(|_| spin.wrote(2, SYNC));
+            assert_eq!(who_spins(&spin), [true; 2], "small values");
+            let is_quiet = |_: &u64| {
+                spin.wrote(writers, SYNC);
+                spin.wrote_values(writers, SYNC);
+                spin.patience_ns.load(Ordering::Relaxed) == 0
+            };
+            (0..).take_while(is_quiet).count()
+        };
+        assert_eq!([9, 15, 60_000].map(|away_ms| groups_without(away_ms, 2)), [0, 3200, 6667]);
+        assert_eq!(groups_without(15, 1), 0);
     }
 }

@@ -32,6 +32,7 @@ pub enum Operation {
     SetLen,
     /// `sync`, `sync_range` and `write_back`.
     Sync,
+    BeginWriteBack,
 }
 
 impl Operation {
@@ -49,6 +50,7 @@ impl Operation {
         Self::Allocate,
         Self::SetLen,
         Self::Sync,
+        Self::BeginWriteBack,
     ];
     /// What takes space: these fail on a full disk.
     pub const SPACE: &[Operation] =
@@ -229,7 +231,7 @@ fn check(
         drop(state);
         panic!("as the test has asked: {operation:?} of {}", path.display());
     }
-    if matches!(operation, Operation::Write | Operation::Sync) {
+    if matches!(operation, Operation::Write | Operation::Sync | Operation::BeginWriteBack) {
         state.broken.insert(path.into());
     }
     let prefix = if short && len > 0 { state.random.below(len as u64) as usize } else { 0 };
@@ -366,6 +368,7 @@ impl File for FaultFile {
     }
 
     fn begin_write_back(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.check(Operation::BeginWriteBack)?;
         self.inner.begin_write_back(offset, len)
     }
 

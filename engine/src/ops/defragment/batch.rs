@@ -89,7 +89,7 @@ impl Core {
     ) -> Result<Outcome> {
         let log = &self.store.value_log;
         let mut cancelled = false;
-        let sealed = batch.seal(&mut |written, handed| {
+        let sealed = batch.seal(self.space.holds_up_writers(), &mut |written, handed| {
             work.progress.device_bytes = handed;
             cancelled |= !work.goes_on(DefragmentStep::Write, written);
             work.progress.device_bytes = 0;
