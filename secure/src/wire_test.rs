@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::Status;
 use tonic::body::Body;
@@ -16,8 +17,9 @@ use tonic::transport::server::Connected as _;
 use tower::{Layer as _, ServiceExt as _};
 
 use crate::authority::{Authority, Issued};
+use crate::connection::LINGER;
 use crate::tls::Tls;
-use crate::{Door, Guard, TlsFiles, TlsSettings, Wire};
+use crate::{Connection, Door, Guard, TlsFiles, TlsSettings, Wire};
 
 /// A directory with an authority and certificates of it.
 struct Certificates {
@@ -90,16 +92,19 @@ async fn serve(wire: Wire, door: Door) -> std::net::SocketAddr {
     address
 }
 
+/// Agrees on TLS as a client with these files.
+async fn greet(files: &TlsFiles, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+    let tls = Tls::open(files.clone(), TlsSettings::default().doors()).unwrap();
+    let mut config = (*tls.client()).clone();
+    config.alpn_protocols.clear();
+    let name = ServerName::try_from("127.0.0.1").unwrap();
+    TlsConnector::from(std::sync::Arc::new(config)).connect(name, stream).await
+}
+
 /// Whether a client with these files gets an answer.
 async fn gets_through(files: &TlsFiles, address: std::net::SocketAddr) -> bool {
-    let tls = Tls::open(files.clone(), TlsSettings::default().doors()).unwrap();
     let call = async {
-        let mut config = (*tls.client()).clone();
-        config.alpn_protocols.clear();
-        let name = ServerName::try_from("127.0.0.1").unwrap();
-        let stream = TcpStream::connect(address).await?;
-        let mut stream =
-            TlsConnector::from(std::sync::Arc::new(config)).connect(name, stream).await?;
+        let mut stream = greet(files, TcpStream::connect(address).await?).await?;
         stream.write_u8(1).await?;
         stream.flush().await?;
         stream.read_u8().await
@@ -299,30 +304,47 @@ async fn what_is_wrong_with_a_file_is_said() {
     assert!(other.contains("client.key") && other.contains("does not go with"), "{other}");
 }
 
+/// How long a server takes to close, if its client goes on speaking, and then closes too or does not.
+async fn time_to_close(
+    mut server: Connection,
+    mut client: impl AsyncRead + AsyncWrite + Unpin,
+    closes_too: bool,
+) -> Duration {
+    let began = std::time::Instant::now();
+    let mut closing = Box::pin(server.shutdown());
+    let is_over = tokio::time::timeout(Duration::ZERO, &mut closing).await.is_ok();
+    assert!(!is_over, "what the client still says would be answered by a reset");
+    assert_eq!(client.read(&mut [0]).await.unwrap(), 0, "the client is told at once");
+    client.write_all(b"an update of a window").await.unwrap();
+    client.flush().await.unwrap();
+    if closes_too {
+        client.shutdown().await.unwrap();
+    }
+    tokio::time::timeout(Duration::from_secs(60), closing).await.unwrap().unwrap();
+    began.elapsed()
+}
+
 #[tokio::test]
 async fn a_closed_connection_waits_for_the_other_side_but_not_for_ever() {
-    let time_to_close = async |closes_too| {
-        let began = std::time::Instant::now();
+    let own = Certificates::new();
+    let time_to_close = async |is_secure, closes_too| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut server = Wire::default().accept(Door::Clients, listener.accept().await.unwrap().0);
-        let mut closing = Box::pin(server.shutdown());
-        let is_over = tokio::time::timeout(Duration::ZERO, &mut closing).await.is_ok();
-        assert!(!is_over, "what the client still says would be answered by a reset");
-        assert_eq!(client.read(&mut [0]).await.unwrap(), 0, "the client is told at once");
-        client.write_all(b"an update of a window").await.unwrap();
-        if closes_too {
-            client.shutdown().await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let wire = if is_secure { own.process("server", false) } else { Wire::default() };
+        let mut server = wire.accept(Door::Clients, listener.accept().await.unwrap().0);
+        if !is_secure {
+            return time_to_close(server, client, closes_too).await;
         }
-        tokio::time::timeout(Duration::from_secs(60), closing).await.unwrap().unwrap();
-        began.elapsed()
+        let files = own.client(None);
+        let (client, ()) = tokio::try_join!(greet(&files, client), server.flush()).unwrap();
+        time_to_close(server, client, closes_too).await
     };
-    assert!(time_to_close(false).await >= crate::connection::LINGER);
-    // A busy machine may hold up some.
-    for _ in 0..10 {
-        if time_to_close(true).await < crate::connection::LINGER {
-            return;
+    for is_secure in [false, true] {
+        assert!(time_to_close(is_secure, false).await >= LINGER);
+        // A busy machine may hold up some.
+        let mut tries = 0..10;
+        while time_to_close(is_secure, true).await >= LINGER {
+            tries.next().expect("it waits for who has closed");
         }
     }
-    panic!("it waits for who has closed");
 }
