@@ -1,7 +1,6 @@
 //! Accepted connections.
 //!
-//! Invariants: `TCP_NODELAY` is set (the transport's own setting is ignored for streams of
-//! connections); once the kill token is cancelled, or its time is up, a connection fails at the
+//! Invariants: `TCP_NODELAY` is set; once the kill token is cancelled, or its time is up, a connection fails at the
 //! next moment it is looked at, and it is looked at then.
 
 mod outbox;

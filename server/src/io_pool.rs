@@ -158,7 +158,7 @@ impl IoPool {
             }
             drop(permit);
         });
-        self.writes.hand(job).await;
+        self.writes.hand(job);
         Ok(())
     }
 

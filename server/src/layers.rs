@@ -26,6 +26,7 @@ use self::body::{CallGuard, CountedBody};
 use crate::io_pool;
 use crate::metrics::Metrics;
 use crate::node::Node;
+use crate::service::KV_PATH;
 
 /// Wraps all services of a server.
 #[derive(Clone)]
@@ -85,7 +86,7 @@ where
                 return Box::pin(async move { Ok(CountedBody::wrap(response, guard)) });
             }
         }
-        if path.starts_with("/vmemkv.v1.Kv/") {
+        if path.starts_with(KV_PATH) {
             node.pool.cold_limit.note_request(&load);
             let (held, holding) = node.buffers.begin(request);
             (request, guard.holding) = (held, Some(holding));

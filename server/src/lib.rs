@@ -8,12 +8,17 @@
 //! `server.engine.durability` asks; no request reaches the engine
 //! unless the node owns its keys and holds a lease; gRPC types stop here, the engine knows none.
 
+mod acknowledger;
 mod clock;
 mod config;
 mod disk_usage;
 mod engine_error;
 mod engine_metrics;
 mod error;
+#[cfg(test)]
+#[allow(dead_code, reason = "the tests of the engine use the rest")]
+#[path = "../../engine/tests/support/gate.rs"]
+mod gate;
 mod health;
 mod http;
 mod incoming;
@@ -31,6 +36,8 @@ mod registration;
 mod server;
 mod service;
 mod shutdown;
+mod transport;
+mod turn;
 
 pub use config::{
     Compression, Config, Durability, EngineConfig, LimitsConfig, ReadPolicy, Visibility,

@@ -16,6 +16,7 @@ use vmemkv_proto::{ApiError, method_paths};
 use vmemkv_secure::{Buffers, Caller, Wire};
 use vmemkv_trace::{CallLog, SetLogFilter};
 
+use crate::acknowledger::Acknowledger;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::engine_error::{self, Effect};
@@ -48,6 +49,7 @@ pub(crate) struct Node {
     pub(crate) split_candidates: Mutex<Vec<SplitCandidate>>,
     /// Where work runs that may block.
     pub(crate) pool: IoPool,
+    pub(crate) acknowledger: Acknowledger,
     /// How much may be done with the keys of prefixes.
     pub(crate) rates: Rates,
     /// Which jobs of operators run.
@@ -92,6 +94,7 @@ impl Node {
             orders: Arc::default(),
             split_candidates: Mutex::default(),
             pool,
+            acknowledger: Acknowledger::default(),
             rates,
             operator_jobs: Arc::default(),
             metrics: Metrics::new(),

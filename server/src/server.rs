@@ -12,10 +12,11 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::server::HealthReporter;
-use tower::util::MapResponseLayer;
+use tower::ServiceBuilder;
 use vmemkv_proto::FILE_DESCRIPTOR_SET;
-use vmemkv_proto::limits::HTTP2_FRAME_BYTES;
 use vmemkv_secure::{Guard, HttpListener, Wire};
 use vmemkv_trace::{SetLogFilter, TraceLayer};
 
@@ -25,17 +26,12 @@ use crate::error::{Error, Result};
 use crate::layers::CallLayer;
 use crate::node::Node;
 use crate::opening::{OnOpening, open_engine};
-use crate::service::kv::{KvService, encoded};
-use crate::service::node::NodeService;
-use crate::service::node_admin::NodeAdminService;
-use crate::{health, http, incoming, registration, shutdown};
+use crate::{health, http, incoming, registration, service, shutdown, transport};
 
 /// Longest message of services that ask for no token: their questions are short.
 const SMALL_MESSAGE_BYTES: usize = 4 << 10;
 /// How long cut connections may take to end.
 const CUT_WAIT: Duration = Duration::from_secs(2);
-/// How long a peer may take to answer an HTTP/2 ping.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What a caller of [`Server::start_with`] may add to the configuration.
 #[derive(Clone, Default)]
@@ -76,7 +72,7 @@ pub struct Server {
     reporter: HealthReporter,
     /// Cuts all connections.
     kill: CancellationToken,
-    grpc: JoinHandle<std::result::Result<(), tonic::transport::Error>>,
+    grpc: JoinHandle<()>,
     /// Registration, health, HTTP.
     tasks: Vec<JoinHandle<()>>,
 }
@@ -116,7 +112,6 @@ impl Server {
         let kill = CancellationToken::new();
         let judge = wire.judge();
         let (reporter, health_service) = tonic_health::server::health_reporter();
-        let health_service = health_service.max_decoding_message_size(SMALL_MESSAGE_BYTES);
         health::stop(&reporter).await;
         let incoming = incoming::connections(
             grpc_listener,
@@ -124,34 +119,16 @@ impl Server {
             kill.clone(),
             connection_lifetime(&node.config.limits),
         );
-        let (reflects, tells_health) = (node.config.reflection, node.config.health);
-        let v1 = reflects
-            .then(|| reflection(tells_health).build_v1())
-            .transpose()
-            .map_err(|error| no_reflection(&error))?;
-        let v1alpha = reflects
-            .then(|| reflection(tells_health).build_v1alpha())
-            .transpose()
-            .map_err(|error| no_reflection(&error))?;
-        let router = transport(&node.config.limits)
+        let methods = service::all(&node, for_tools(&node.config, health_service)?);
+        let service = ServiceBuilder::new()
             .layer(node.call_log.clone())
             .layer(CallLayer::new(Arc::clone(&node)))
             .layer(Guard)
             .layer(judge)
             .layer(TraceLayer::new("vmemkv-server"))
-            .layer(MapResponseLayer::new(encoded::unwrap))
-            .add_optional_service(tells_health.then_some(health_service))
-            .add_optional_service(
-                v1.map(|service| service.max_decoding_message_size(SMALL_MESSAGE_BYTES)),
-            )
-            .add_optional_service(
-                v1alpha.map(|service| service.max_decoding_message_size(SMALL_MESSAGE_BYTES)),
-            )
-            .add_service(KvService::server(Arc::clone(&node)))
-            .add_service(NodeAdminService::server(Arc::clone(&node)))
-            .add_service(NodeService::server(Arc::clone(&node)));
-        let stopping = node.stopping.clone().cancelled_owned();
-        let grpc = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stopping));
+            .service(methods);
+        let (limits, stopping) = (node.config.limits.clone(), node.stopping.clone());
+        let grpc = tokio::spawn(transport::serve(incoming, service, limits, stopping));
         let http = tokio::spawn(serve_http(http_listener, Arc::clone(&node)));
         let tasks = vec![http];
         // Opening a directory may take long: probes and callers get answers meanwhile. From here on, whatever
@@ -194,8 +171,7 @@ impl Server {
         let failed = tokio::select! {
             () = signal => None,
             ended = &mut self.grpc => Some(match ended {
-                Ok(Ok(())) => "it ended by itself".to_owned(),
-                Ok(Err(error)) => error.to_string(),
+                Ok(()) => "it ended by itself".to_owned(),
                 Err(error) => error.to_string(),
             }),
         };
@@ -273,27 +249,28 @@ async fn serve_http(listener: TcpListener, node: Arc<Node>) {
     }
 }
 
-fn transport(limits: &LimitsConfig) -> tonic::transport::Server {
-    let mut server = tonic::transport::Server::builder()
-        .max_frame_size(HTTP2_FRAME_BYTES)
-        .initial_stream_window_size(limits.stream_window_bytes)
-        .initial_connection_window_size(limits.connection_window_bytes)
-        .max_concurrent_streams(limits.max_concurrent_streams)
-        .http2_adaptive_window(Some(false))
-        .http2_keepalive_interval(Some(Duration::from_millis(limits.keepalive_ms)))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
-    if limits.connection_age_ms > 0 {
-        // Asks only; what does not end is cut with the connection's lifetime.
-        server = server.max_connection_age(Duration::from_millis(limits.connection_age_ms));
-    }
-    server
-}
-
 /// After this time a connection is cut.
 fn connection_lifetime(limits: &LimitsConfig) -> Option<Duration> {
     let ends = limits.connection_age_ms > 0 && limits.connection_age_grace_ms > 0;
     let lifetime = limits.connection_age_ms.saturating_add(limits.connection_age_grace_ms);
     ends.then(|| Duration::from_millis(lifetime))
+}
+
+/// Health and reflection, as far as they are wanted.
+fn for_tools(config: &Config, health: HealthServer<impl Health>) -> Result<Routes> {
+    let mut routes = Routes::default();
+    if config.health {
+        routes = routes.add_service(health.max_decoding_message_size(SMALL_MESSAGE_BYTES));
+    }
+    if config.reflection {
+        let v1 = reflection(config.health).build_v1().map_err(|error| no_reflection(&error))?;
+        let v1alpha =
+            reflection(config.health).build_v1alpha().map_err(|error| no_reflection(&error))?;
+        routes = routes
+            .add_service(v1.max_decoding_message_size(SMALL_MESSAGE_BYTES))
+            .add_service(v1alpha.max_decoding_message_size(SMALL_MESSAGE_BYTES));
+    }
+    Ok(routes)
 }
 
 fn reflection(tells_health: bool) -> tonic_reflection::server::Builder<'static> {

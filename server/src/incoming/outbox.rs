@@ -7,13 +7,15 @@
 //! is held returns at once: the task is woken when it is due, and sends it with its next read or flush.
 
 use std::io::{self, IoSlice};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::turn;
 
 /// A larger write is not copied.
 const COPIED_BYTES: usize = 32 << 10;
@@ -40,11 +42,7 @@ struct Turn {
 impl Turn {
     fn begin(writer: &Waker) -> Arc<Self> {
         let turn = Arc::new(Self { is_over: false.into(), writer: writer.clone() });
-        let waker = Waker::from(Arc::clone(&turn));
-        // Its first poll has the runtime wake the waker once the others have had their turn.
-        if pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker)).is_ready() {
-            waker.wake();
-        }
+        turn::when_over(Waker::from(Arc::clone(&turn)));
         turn
     }
 }

@@ -4,15 +4,18 @@
 //! waits, and before each job it makes sure that another is on its way for the rest, in case this job blocks.
 //!
 //! Invariants: no job waits for the end of another; at most one thread is on its way; a job that was queued is run,
-//! whether or not its caller waits, unless the runtime ends. Callers bound the queue.
+//! whether or not its caller waits, unless the runtime ends or the system has no thread. Callers bound the queue.
 
 use std::collections::VecDeque;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Wake, Waker};
 use std::thread;
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
+
+use crate::turn;
 
 /// A queue in front of the runtime's threads for blocking work.
 #[derive(Clone, Default)]
@@ -32,16 +35,15 @@ impl Relay {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<thread::Result<T>> {
         let (done, outcome) = oneshot::channel();
-        self.hand(move || drop(done.send(catch_unwind(AssertUnwindSafe(work))))).await;
+        self.hand(move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
         outcome.await.ok()
     }
 
     /// Has `job` run, and does not wait for that. It must not panic.
-    pub(super) async fn hand(&self, job: impl FnOnce() + Send + 'static) {
+    pub(super) fn hand(&self, job: impl FnOnce() + Send + 'static) {
         self.queue().jobs.push_back(Box::new(job));
-        let _call = CallOnDrop(self, Handle::current());
         // Requests that have come with this one queue their jobs first.
-        tokio::task::yield_now().await;
+        turn::when_over(Waker::from(Arc::new(CallOnDrop(self.clone(), Handle::current()))));
     }
 
     /// Calls a thread, if jobs wait and none is on its way.
@@ -53,11 +55,15 @@ impl Relay {
         drop(queue);
         let runner = Runner { relay: self.clone(), has_begun: false };
         let spawn = || runtime.spawn_blocking(move || runner.run());
-        // It panics if the system has no thread to give: the next job must ask again.
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(spawn)) {
-            self.queue().is_called = false;
-            resume_unwind(panic);
+        // It panics if the system has no thread to give. The runtime's own thread may be here, and must go on.
+        if catch_unwind(AssertUnwindSafe(spawn)).is_err() {
+            self.give_up();
         }
+    }
+
+    /// Drops the jobs that wait, since no thread will come for them.
+    fn give_up(&self) {
+        let _dropped_without_the_lock = std::mem::take(&mut *self.queue());
     }
 
     fn next_job(&self) -> Option<Box<dyn FnOnce() + Send>> {
@@ -70,10 +76,16 @@ impl Relay {
     }
 }
 
-/// Calls a thread even if the caller is cancelled.
-struct CallOnDrop<'a>(&'a Relay, Handle);
+/// Calls a thread when a turn is over, or the runtime ends before.
+struct CallOnDrop(Relay, Handle);
 
-impl Drop for CallOnDrop<'_> {
+impl Wake for CallOnDrop {
+    fn wake(self: Arc<Self>) {
+        drop(self);
+    }
+}
+
+impl Drop for CallOnDrop {
     fn drop(&mut self) {
         self.0.call(&self.1);
     }
@@ -101,7 +113,7 @@ impl Drop for Runner {
     fn drop(&mut self) {
         // The runtime ends. Jobs hold the node that holds this queue: left there, they would keep its engine open.
         if !self.has_begun {
-            let _dropped_without_the_lock = std::mem::take(&mut *self.relay.queue());
+            self.relay.give_up();
         }
     }
 }
@@ -139,7 +151,7 @@ mod tests {
         let relay = Relay::default();
         let (tell, told) = mpsc::channel();
         assert!(relay.run(move || tell.send(())).now_or_never().is_none());
-        told.recv_timeout(PATIENCE).unwrap();
+        tokio::task::spawn_blocking(move || told.recv_timeout(PATIENCE)).await.unwrap().unwrap();
         let (first, second) = tokio::join!(relay.run::<()>(|| panic!("planted")), relay.run(|| 7));
         assert!(first.unwrap().is_err());
         assert_eq!(second.unwrap().unwrap(), 7);
@@ -151,7 +163,18 @@ mod tests {
         let (relay, held) = (Relay::default(), Arc::new(()));
         let of_job = Arc::clone(&held);
         let _within = ended.enter();
-        assert!(relay.run(move || drop(of_job)).now_or_never().is_none());
+        assert!(matches!(relay.run(move || drop(of_job)).now_or_never(), Some(None)));
+        assert_eq!(Arc::strong_count(&held), 1);
+    }
+
+    #[test]
+    fn no_job_is_left_by_a_runtime_that_ends_within_the_turn() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let (relay, held) = (Relay::default(), Arc::new(()));
+        let of_job = Arc::clone(&held);
+        runtime.block_on(async { relay.hand(move || drop(of_job)) });
+        assert_eq!(Arc::strong_count(&held), 2, "the turn is not over");
+        drop(runtime);
         assert_eq!(Arc::strong_count(&held), 1);
     }
 }

@@ -1,6 +1,6 @@
 //! The caller's deadline, from `grpc-timeout`.
 //!
-//! Invariants: what cannot be read is no deadline (the transport does the same); the deadline
+//! Invariants: what cannot be read is no deadline; the deadline
 //! counts from the arrival of the call.
 
 use std::time::{Duration, Instant};

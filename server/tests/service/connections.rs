@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::harness::{Fixture, get};
+use crate::harness::{Fixture, eventually, get};
 
 const HANGS: Duration = Duration::from_secs(60);
 
@@ -33,6 +33,37 @@ struct Frame {
     payload: Vec<u8>,
 }
 
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+fn headers(stream: u32, fields: &[(&str, &str)]) -> Vec<u8> {
+    let mut block = Vec::new();
+    for (name, value) in fields {
+        // A literal that is not indexed (RFC 7541, 6.2.2).
+        block.push(0);
+        for text in [name, value] {
+            block.push(u8::try_from(text.len()).unwrap());
+            block.extend(text.bytes());
+        }
+    }
+    frame(HEADERS, END_HEADERS, stream, &block)
+}
+
+/// Begins a BatchGet that asks for nothing and never ends.
+fn batch_get(stream: u32) -> Vec<u8> {
+    let fields = [
+        (":method", "POST"),
+        (":scheme", "http"),
+        (":authority", "test"),
+        (":path", "/vmemkv.v1.Kv/BatchGet"),
+        ("content-type", "application/grpc"),
+        ("te", "trailers"),
+    ];
+    headers(stream, &fields)
+}
+
 /// A client that does what it is told, whatever the server says.
 struct Rude {
     socket: TcpStream,
@@ -49,30 +80,11 @@ impl Rude {
     }
 
     async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
-        let frame = [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat();
-        self.socket.write_all(&frame).await.unwrap();
+        self.socket.write_all(&frame(kind, flags, stream, payload)).await.unwrap();
     }
 
-    /// Begins a BatchGet that asks for nothing and never ends.
     async fn open(&mut self, stream: u32) {
-        let mut block = Vec::new();
-        for (name, value) in [
-            (":method", "POST"),
-            (":scheme", "http"),
-            (":authority", "test"),
-            (":path", "/vmemkv.v1.Kv/BatchGet"),
-            ("content-type", "application/grpc"),
-            ("te", "trailers"),
-        ] {
-            // A literal that is not indexed (RFC 7541, 6.2.2).
-            block.push(0);
-            for text in [name, value] {
-                block.push(u8::try_from(text.len()).unwrap());
-                block.extend(text.bytes());
-            }
-        }
-        self.send(HEADERS, END_HEADERS, stream, &block).await;
+        self.socket.write_all(&batch_get(stream)).await.unwrap();
     }
 
     /// The next frame; none if the server has closed the connection. Pings are answered.
@@ -136,6 +148,20 @@ async fn streams_beyond_the_limit_are_refused_to_that_connection_alone() {
     rude.send(RST_STREAM, 0, 1, &CANCEL.to_be_bytes()).await;
     assert!(rude.is_let_in(9).await, "a stream has ended");
     assert!(!rude.is_let_in(11).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_come_with_the_end_of_their_connection_give_their_places_back() {
+    let fixture = Fixture::configured(|config| config.limits.max_concurrent_calls = 8).await;
+    let mut rude = Rude::connect(&fixture).await;
+    let mut burst: Vec<u8> = (1..40).step_by(2).flat_map(batch_get).collect();
+    // The transport closes the connection for this one.
+    let fields = [(":method", "CONNECT"), (":authority", "test"), ("content-length", "1")];
+    burst.extend(headers(41, &fields));
+    rude.socket.write_all(&burst).await.unwrap();
+    rude.until_closed().await;
+    let client = fixture.client().await;
+    eventually(async || client.clone().batch_get(futures::stream::empty()).await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -61,7 +61,7 @@ pub(super) async fn write(
                 Ok(written) => {
                     let (lsn, waiting) = (written.lsn, trace.phase("wait for the log"));
                     let tell = move |logged| drop(done.send(Ok((written, logged, waiting))));
-                    engine.on_durable(lsn, Box::new(tell));
+                    node.acknowledger.on_durable(&engine, lsn, Box::new(tell));
                 }
                 Err(error) => drop(done.send(Err(error))),
             }

@@ -20,13 +20,8 @@ use vmemkv_engine::{
 };
 
 use super::*;
+use crate::gate::GateDisk;
 use crate::ownership::OwnedShard;
-
-#[allow(dead_code, reason = "the tests of the engine use the rest")]
-#[path = "../../../../engine/tests/support/gate.rs"]
-mod gate;
-
-use gate::GateDisk;
 
 /// How long an event may take before the test fails.
 const HANGS: Duration = Duration::from_secs(120);

@@ -1,0 +1,122 @@
+//! HTTP/2 on the accepted connections: one task for each, with [its calls](calls).
+//!
+//! Invariants: once the server stops, the port is closed and every connection is asked to end, as one is that has reached its
+//! age; calls under way go on. What does not end is [cut](crate::incoming).
+
+mod calls;
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::future::pending;
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http2::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tonic::transport::server::Connected as _;
+use tower::{BoxError, Service};
+use vmemkv_proto::limits::HTTP2_FRAME_BYTES;
+
+use self::calls::{Calls, Inbox};
+use crate::config::LimitsConfig;
+use crate::incoming::Connection;
+
+/// How long a peer may take to answer an HTTP/2 ping.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Serves until `stopping` is cancelled and all connections have ended. Dropped, it ends them at once.
+///
+/// `service` is not asked whether it is ready: it refuses the calls that are too many.
+pub(crate) async fn serve<S, B>(
+    incoming: impl Stream<Item = io::Result<Connection>>,
+    service: S,
+    limits: LimitsConfig,
+    stopping: CancellationToken,
+) where
+    S: Service<Request<Body>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send,
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
+{
+    let mut connections = JoinSet::new();
+    let mut incoming = Box::pin(incoming);
+    loop {
+        tokio::select! {
+            biased;
+            () = stopping.cancelled() => break,
+            Some(_) = connections.join_next() => {}
+            Some(accepted) = incoming.next() => match accepted {
+                Ok(connection) => {
+                    // A token of its own: waiting on it takes no lock that other connections share.
+                    let (limits, stopping) = (limits.clone(), stopping.child_token());
+                    connections.spawn(serve_one(connection, service.clone(), limits, stopping));
+                }
+                Err(error) => tracing::debug!(%error, "a connection was not accepted"),
+            },
+        }
+    }
+    drop(incoming);
+    while connections.join_next().await.is_some() {}
+}
+
+async fn serve_one<S, B>(
+    connection: Connection,
+    service: S,
+    limits: LimitsConfig,
+    stopping: CancellationToken,
+) where
+    S: Service<Request<Body>, Response = Response<B>, Error = Infallible> + Send + 'static,
+    S::Future: Send,
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
+{
+    let (caller, service) = (connection.connect_info(), RefCell::new(service));
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(caller.clone());
+        service.borrow_mut().call(request.map(Body::new))
+    });
+    let calls = Calls::default();
+    let http2 = settings(&limits, calls.inbox());
+    let mut served = pin!(http2.serve_connection(TokioIo::new(connection), service));
+    let aged = async {
+        match limits.connection_age_ms {
+            0 => pending().await,
+            age_ms => tokio::time::sleep(Duration::from_millis(age_ms)).await,
+        }
+    };
+    let until_ended = async {
+        tokio::select! {
+            biased;
+            ended = &mut served => return ended,
+            _ = stopping.run_until_cancelled(aged) => {}
+        }
+        served.as_mut().graceful_shutdown();
+        served.await
+    };
+    if let Err(error) = calls.beside(until_ended).await {
+        tracing::debug!(%error, "a connection has failed");
+    }
+}
+
+fn settings(limits: &LimitsConfig, inbox: Inbox) -> Builder<Inbox> {
+    let mut http2 = Builder::new(inbox);
+    http2
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .max_frame_size(HTTP2_FRAME_BYTES)
+        .initial_stream_window_size(limits.stream_window_bytes)
+        .initial_connection_window_size(limits.connection_window_bytes)
+        .max_concurrent_streams(limits.max_concurrent_streams)
+        // They would add up over the life of a connection, which may be months.
+        .max_local_error_reset_streams(None)
+        .keep_alive_interval(Duration::from_millis(limits.keepalive_ms))
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT);
+    http2
+}
