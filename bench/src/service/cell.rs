@@ -94,6 +94,7 @@ impl Cell {
             let loaded = runtime.block_on(target.load(&plan));
             runner::check_interrupt()?;
             loaded.with_context(|| format!("load {}", name.text()))?;
+            let target = runtime.block_on(target.settled(plan.op, &scratch.path(name.text())))?;
             targets.push((target, Vec::new()));
         }
         for round in 1..=rounds {

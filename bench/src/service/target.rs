@@ -135,6 +135,16 @@ impl Target {
         }
     }
 
+    /// After the load: starts etcd again, on its data in `dir`, if it is to be read. The load would slow its reads down for good.
+    pub(super) async fn settled(self, op: Op, dir: &Path) -> Result<Self> {
+        let is_own_etcd = self.name == TargetName::Etcd && !matches!(self.process, Process::None);
+        if !is_own_etcd || op.writes() {
+            return Ok(self);
+        }
+        drop(self);
+        Self::start_rival(TargetName::Etcd, dir).await
+    }
+
     /// After a window: does what whoever runs such a server would let it do now and then.
     pub(super) async fn tidy(&self, op: Op) -> Result<()> {
         if self.name == TargetName::Etcd && op.writes() {
