@@ -18,7 +18,7 @@ const OPEN: u64 = 0;
 const SEALED: u64 = u64::MAX;
 /// Nothing is taken: the shard is not served here yet.
 const CLOSED: u64 = u64::MAX - 1;
-// Anything else: frozen until so many microseconds after `made`. Reads are taken.
+// Anything else: frozen until that microsecond since `made`. Reads are taken.
 
 /// The gate of a shard.
 pub(crate) struct Gate {
@@ -108,8 +108,7 @@ impl Gate {
 
     /// Refuses writes for so long, unless it is shut for good; whether it is frozen now.
     pub(crate) fn freeze(&self, time: Duration) -> bool {
-        // 0 means open.
-        let until = (self.now() + time.as_micros() as u64).max(1);
+        let until = self.now() + time.as_micros() as u64;
         let mut word = self.word.load(Ordering::Acquire);
         while word < CLOSED {
             match self.swap(word, until) {
@@ -148,8 +147,9 @@ impl Gate {
         self.word.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).map(drop)
     }
 
+    /// Never 0, which means open.
     fn now(&self) -> u64 {
-        self.made.elapsed().as_micros() as u64
+        1 + self.made.elapsed().as_micros() as u64
     }
 }
 
