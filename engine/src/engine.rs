@@ -402,8 +402,8 @@ impl Engine {
         self.core.checkpoint_with(control)
     }
 
-    /// Moves what is live out of value segments that are mostly dead, most dead bytes first. They
-    /// are freed by the next checkpoint. `control` is asked between steps, and may sleep.
+    /// Moves what is live out of value segments that are mostly dead, the emptiest and oldest first.
+    /// They are freed by the next checkpoint. `control` is asked between steps, and may sleep.
     ///
     /// # Errors
     /// `DiskFull` when there is no room for the copies of a single segment, `ReadOnly` when the

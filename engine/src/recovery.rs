@@ -167,6 +167,7 @@ fn recover(
         feed,
         _lock: lock,
     };
+    core.store.value_log.forget_dead();
     core.recount_memory();
     remove_unnamed(&core, &mut core.checkpointing.lock());
     Ok(core)

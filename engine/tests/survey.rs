@@ -1,9 +1,10 @@
 //! Defragment finds what is live by reading segments: stale bytes in their gaps may look like records,
-//! and may hide live ones.
+//! and may hide live ones. Which segments it takes, and how much of them it reads.
 
 use std::cell::Cell;
 use std::os::unix::fs::FileExt as _;
 
+use vmemkv_engine::io::testing::PowerCut;
 use vmemkv_engine::{Continue, DefragmentOptions, DefragmentReport, DefragmentStep, Options};
 
 use crate::support::{Bench, contents, delete, difference, put, small, verify, watchdog};
@@ -114,4 +115,64 @@ fn stale_records_are_not_taken_and_hide_nothing_for_good() {
         assert!(emptied.iter().all(|(_, segments)| Some(*segments) == most), "{emptied:?}");
         assert!(most >= Some(3), "{emptied:?}");
     });
+}
+
+#[test]
+fn large_records_that_have_died_are_not_read_unless_that_was_before_the_open() {
+    let bench = with_gap();
+    let reopened = bench.after(&PowerCut::strict(), "before");
+    let (report, walks) = empty(&bench, "dead records");
+    assert_eq!(walks, 0);
+    assert!(report.segments >= 3 && report.bytes_read < report.bytes_moved + 20_000, "{report:?}");
+    let anew = reopened.defragment(&ANY, &|_| Continue::Yes).unwrap();
+    assert!(anew.bytes_read >= anew.bytes_moved + anew.bytes_freed, "{anew:?}");
+}
+
+#[test]
+fn what_died_in_a_segment_hides_nothing_when_it_is_used_again() {
+    let bench = with_gap();
+    for round in 0..3 {
+        assert_eq!(empty(&bench, "used again").1, 0, "round {round}");
+        for number in (0..300).filter(|number| number % 3 == round) {
+            put(&bench.engine, &key(number), &vec![round as u8; 90_000]);
+        }
+        bench.engine.checkpoint().unwrap();
+    }
+}
+
+#[test]
+fn large_records_that_a_replay_has_written_are_not_taken_for_dead() {
+    let options = Options { wal_segment_bytes: 1 << 20, checkpoint_wal_bytes: 64 << 20, ..small() };
+    let bench = Bench::new(Options { write_once_bytes: usize::MAX, ..options });
+    for number in (0..200).chain(0..10) {
+        put(&bench.engine, &key(number), &vec![number as u8; 100_000]);
+    }
+    bench.engine.wait_durable(delete(&bench.engine, &key(20))).unwrap();
+    let reopened = bench.after(&PowerCut::strict(), "replayed");
+    reopened.checkpoint().unwrap();
+    let report = reopened.defragment(&ANY, &|progress| {
+        assert!(progress.step != DefragmentStep::Walk || progress.step_bytes == 0);
+        Continue::Yes
+    });
+    assert!(report.unwrap().records_moved > 0);
+}
+
+#[test]
+fn an_old_segment_is_emptied_before_a_young_one_with_more_dead_bytes() {
+    /// Records of a segment.
+    const RECORDS: usize = 84;
+    let bench = Bench::new(Options { checkpoint_wal_bytes: 64 << 20, ..small() });
+    let engine = &bench.engine;
+    for number in 0..=6 * RECORDS {
+        put(engine, &key(number), &vec![number as u8; 99_900]);
+    }
+    for number in (0..30).chain(5 * RECORDS..5 * RECORDS + 40) {
+        delete(engine, &key(number));
+    }
+    engine.checkpoint().unwrap();
+    let moved = [(); 2].map(|()| {
+        let one = DefragmentOptions { max_bytes: 1, ..ANY };
+        engine.defragment(&one, &|_| Continue::Yes).unwrap().records_moved as usize
+    });
+    assert_eq!(moved, [RECORDS - 30, RECORDS - 40]);
 }

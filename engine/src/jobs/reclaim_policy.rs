@@ -6,7 +6,7 @@
 //! are the same.
 //!
 //! Invariants: nothing is copied while there is headroom enough, counting what the next checkpoint
-//! brings; most dead bytes first; the work gets all of the time before puts have to be slowed down;
+//! brings; the work gets all of the time before puts have to be slowed down;
 //! of the reserve it takes no more than two segments before a checkpoint gives some back.
 
 /// Sizes at one moment, in bytes.

@@ -167,6 +167,7 @@ impl CopyBatch<'_> {
             let Some(segment) = log.segment(piece.segment) else { continue };
             let end = piece.sealed_end();
             segment.raise(end);
+            segment.written_at_bytes.store(log.allocated_bytes(), Ordering::Relaxed);
             piece.from = end;
             piece.end = end;
         }

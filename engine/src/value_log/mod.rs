@@ -21,7 +21,7 @@
 //!   anybody reads or changes it. Only in a replay does the index point to what is not written yet: see
 //!   [`TailWriter`].
 //!
-//! Lock order: the tail's lock, then the list of freed segments. Neither is held during a wait,
+//! Lock order: the tail's lock, then the list of freed segments or that of a segment's dead records. None is held during a wait,
 //! except that a roll to a new segment makes it under the tail's lock.
 
 mod admission;
@@ -29,6 +29,7 @@ mod base;
 mod blank;
 mod bus_error;
 mod copy;
+mod dead;
 mod expiries;
 #[cfg(all(test, shuttle))]
 mod explore_test;
@@ -53,6 +54,7 @@ mod run;
 mod scan_reader;
 mod segment;
 mod seqlock;
+mod sweep;
 mod tail;
 mod tail_writer;
 #[cfg(test)]
@@ -186,7 +188,7 @@ impl ValueLog {
     /// publish it after [`write`](Self::write).
     pub(crate) fn sub_live(&self, location: Location) {
         match self.locate(location) {
-            Ok((segment, _)) => segment.sub_live(location.allocated()),
+            Ok((segment, _)) => segment.sub_live(location),
             Err(error) => debug_assert!(false, "{error}"),
         }
     }

@@ -11,14 +11,8 @@ use std::sync::Arc;
 
 use super::ValueLog;
 use super::location::Location;
-use super::placement::PAGE;
 use super::segment::{FIRST_RECORD, Segment, path_of};
 use super::tail::Tail;
-use crate::error::{Error, ErrorKind, Result};
-use crate::io::ReadBuffer;
-
-/// Shorter reads of a segment go through the page cache.
-const LEAST_DIRECT_BYTES: usize = 256 << 10;
 
 /// How much of a segment is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +25,8 @@ pub(crate) struct SegmentUse {
     pub(crate) live_bytes: u64,
     /// Bytes that the index points to.
     pub(crate) held_bytes: u64,
+    /// Bytes of new records in other segments since it got its last one, or since the open.
+    pub(crate) age_bytes: u64,
 }
 
 impl SegmentUse {
@@ -123,7 +119,8 @@ impl ValueLog {
         let is_candidate = is_used(segment) && is_base && !is_open && segment.live() > 0;
         let used_bytes = u64::from(end.saturating_sub(FIRST_RECORD));
         let held_bytes = segment.live();
-        is_candidate.then_some(SegmentUse { number, used_bytes, live_bytes, held_bytes })
+        let age_bytes = self.allocated_bytes() - segment.written_at_bytes.load(Ordering::Relaxed);
+        is_candidate.then_some(SegmentUse { number, used_bytes, live_bytes, held_bytes, age_bytes })
     }
 
     /// Holds segments that are to be read whole: nothing is allocated in them any more, and they
@@ -195,35 +192,6 @@ impl ValueLog {
             Ok((segment, _)) => segment.add_live(location.allocated()),
             Err(error) => debug_assert!(false, "{error}"),
         }
-    }
-
-    /// Reads `[offset, offset + out.len())` of a segment from the disk: for base records.
-    pub(crate) fn read_segment(&self, number: u32, offset: u64, out: &mut [u8]) -> Result<()> {
-        let Some(segment) = self.segment(number) else {
-            return Err(Error::new(ErrorKind::Io, format!("no value segment {number}")));
-        };
-        if self.read_past_cache(segment, offset, out).is_some() {
-            return Ok(());
-        }
-        let read = segment.file.read_once(offset, out);
-        read.map_err(|error| Error::io("read", segment.file.path(), &error))
-    }
-
-    /// Reads a long part that is not all in memory without the page cache, whose pages cost the kernel more time than the
-    /// device needs. `None`: it is to be read as usual, which also tells of errors.
-    fn read_past_cache(&self, segment: &Segment, offset: u64, out: &mut [u8]) -> Option<()> {
-        let end = offset + out.len() as u64;
-        let is_long = out.len() >= LEAST_DIRECT_BYTES && end <= self.segment_bytes;
-        let part = segment.start + offset..segment.start + end;
-        if !is_long || self.mapping.resident_end(part.clone()) >= part.end {
-            return None;
-        }
-        let (direct, mut buffer) = (segment.file.direct()?, ReadBuffer::take()?);
-        let start = offset / PAGE * PAGE;
-        let pages = buffer.get_mut(..(end.next_multiple_of(PAGE) - start) as usize)?;
-        direct.read(start, pages)?;
-        out.copy_from_slice(&pages[(offset - start) as usize..][..out.len()]);
-        Some(())
     }
 
     /// Gives the blocks of free segments beyond `keep` back to the disk, `most` of them at most; answers how many.
@@ -303,6 +271,7 @@ impl ValueLog {
                     continue;
                 }
             }
+            segment.dead.clear();
             self.freeing.fetch_add(1, Ordering::Relaxed);
             let freed = Arc::clone(&self.freed);
             guard.defer(move || freed.lock().push(number));
@@ -322,42 +291,5 @@ impl ValueLog {
         let mut freed = std::mem::take(&mut *self.freed.lock());
         self.freeing.fetch_sub(freed.len() as u32, Ordering::Relaxed);
         tail.free.append(&mut freed);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use rustix::fs::{Advice, fadvise};
-
-    use super::*;
-    use crate::value_log::value_log_test::{Bench, make_base, open, put};
-
-    #[test]
-    fn a_cold_segment_is_read_as_it_is_at_any_place_and_length() {
-        let bench = Bench::new();
-        let log = open(&bench.disk, &[]);
-        let value: Vec<u8> = (0..4 << 20).map(|at: u32| (at % 251) as u8).collect();
-        put(&log, b"key", &value);
-        let bases = make_base(&log, &[]);
-        // Nothing of it is mapped then.
-        drop(log);
-        let (log, whole) = (open(&bench.disk, &bases), std::fs::read(bench.path(0)).unwrap());
-        let segment = log.segment(0).unwrap();
-        for (offset, len, is_past) in [
-            (4096, 1 << 20, true),
-            (4099, LEAST_DIRECT_BYTES + 5, true),
-            (7, LEAST_DIRECT_BYTES - 1, false),
-            (7, ReadBuffer::BYTES, false),
-        ] {
-            fadvise(segment.file.as_fd(), 0, None, Advice::DontNeed).unwrap();
-            let mut out = vec![0; len];
-            // Not every file system evicts, or reads so.
-            if !log.mapping.is_resident(offset, len as u64) && segment.file.direct().is_some() {
-                assert_eq!(log.read_past_cache(segment, offset, &mut out).is_some(), is_past);
-                out.fill(0);
-            }
-            log.read_segment(0, offset, &mut out).unwrap();
-            assert!(out == whole[offset as usize..][..len], "{len} bytes at {offset}");
-        }
     }
 }

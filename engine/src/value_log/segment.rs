@@ -9,6 +9,7 @@ use crate::sync::primitives::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::dead::DeadRecords;
 use super::expiries::Expiries;
 use super::location::Location;
 use super::placement::PAGE;
@@ -129,6 +130,9 @@ pub(super) struct Segment {
     pub(super) free: AtomicBool,
     /// The file may hold above the tail what was there before this use. Changed under the tail's lock.
     pub(super) may_hold_old: AtomicBool,
+    /// How many bytes the value log had given out when this segment got its last ones. Changed under the tail's lock.
+    pub(super) written_at_bytes: AtomicU64,
+    pub(super) dead: DeadRecords,
     pub(super) residency: Residency,
     pub(super) expiries: Expiries,
 }
@@ -150,6 +154,8 @@ impl Segment {
             is_doubtful: false.into(),
             free: false.into(),
             may_hold_old: true.into(),
+            written_at_bytes: 0.into(),
+            dead: DeadRecords::default(),
             residency: Residency::new(segment_bytes),
             expiries: Expiries::default(),
         }
@@ -190,7 +196,9 @@ impl Segment {
         self.live.fetch_add(bytes, Ordering::Release);
     }
 
-    pub(super) fn sub_live(&self, bytes: u64) {
+    pub(super) fn sub_live(&self, location: Location) {
+        let bytes = location.allocated();
+        self.dead.add(self.within(location), bytes);
         let before = self.live.fetch_sub(bytes, Ordering::AcqRel);
         // A count that is off in this direction would free live data.
         debug_assert!(before >= bytes, "segment {}: live bytes below zero", self.number);

@@ -202,7 +202,8 @@ impl ValueLog {
         let start = place(from, len, self.segment_bytes)?;
         segment.tail.store((start + len) as u32, Ordering::Relaxed);
         segment.begin_pending();
-        self.allocated.fetch_add(start + len - from, Ordering::Relaxed);
+        let allocated = self.allocated.fetch_add(start + len - from, Ordering::Relaxed);
+        segment.written_at_bytes.store(allocated, Ordering::Relaxed);
         let location = Location::new(segment.start + start, len);
         let file = if purpose == Purpose::Once { tail.once.file.clone() } else { None };
         if let Some(file) = &file {

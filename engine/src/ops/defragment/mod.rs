@@ -148,7 +148,8 @@ impl Core {
         let mut left: Option<HashSet<u32>> = None;
         loop {
             self.check_writable()?;
-            let Some(most_bytes) = self.room_for_copies()? else {
+            let is_short = self.is_disk_short();
+            let Some(most_bytes) = self.room_for_copies(is_short)? else {
                 return Ok(());
             };
             let budget_bytes = match options.max_bytes {
@@ -156,7 +157,8 @@ impl Core {
                 most if most <= work.report.bytes_moved => return Ok(()),
                 most => most - work.report.bytes_moved,
             };
-            let limits = Limits { min_dead_ratio, batch_bytes: most_bytes.min(budget_bytes) };
+            let batch_bytes = most_bytes.min(budget_bytes);
+            let limits = Limits { min_dead_ratio, batch_bytes, is_short };
             let mut candidates = self.store.value_log.candidates();
             // What is no candidate any more was freed, and is another segment when it comes back.
             state.damaged.retain(|number| candidates.iter().any(|one| one.number == *number));
@@ -180,15 +182,18 @@ impl Core {
         }
     }
 
+    /// Whether two segments of copies would take of the reserve.
+    fn is_disk_short(&self) -> bool {
+        let disk = self.look_at_disk();
+        let beside_reserve = disk.available_bytes.saturating_sub(disk.soft_reserve_bytes);
+        beside_reserve < 2 * self.store.options.value_segment_bytes
+    }
+
     /// How much may be copied at once, so that there is disk for the checkpoint that gives space back:
     /// copies may take two segments of what is kept, then a checkpoint is made, or must be.
-    fn room_for_copies(&self) -> Result<Option<u64>> {
+    fn room_for_copies(&self, is_short: bool) -> Result<Option<u64>> {
         let segment = self.store.options.value_segment_bytes;
-        let is_short = || {
-            let disk = self.look_at_disk();
-            disk.available_bytes.saturating_sub(disk.soft_reserve_bytes) < 2 * segment
-        };
-        if !is_short() {
+        if !is_short {
             return Ok(Some(BATCH_BYTES));
         }
         if self.store.value_log.empty_bytes() >= 2 * segment {

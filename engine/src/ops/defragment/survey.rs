@@ -1,4 +1,4 @@
-//! What is live in a segment, found by reading it from end to end.
+//! What is live in a segment, found by reading it from end to end, but for large records that are known to be dead.
 //!
 //! A record says how long it is and has a checksum, and the index says whether it is the newest of
 //! its key: so a segment is emptied without a walk over the whole index.
@@ -91,9 +91,18 @@ impl Core {
         let mut at = start;
         let mut lookups = 0;
         let mut wasted = 0;
+        let known_dead = log.dead_in(of.number);
+        let mut dead = &known_dead[..];
         while at + RECORD_ALIGN < end {
+            if let Some((record, later)) = dead.split_first()
+                && record.start <= at
+            {
+                (at, dead) = (at.max(record.end), later);
+                continue;
+            }
             // All of the next record, but the header first: it says how long that is.
             let mut needed = at + HEADER_BYTES;
+            window.reach(at);
             loop {
                 if needed > end {
                     break;
@@ -101,12 +110,12 @@ impl Core {
                 if needed > window.shown.end {
                     let more = (needed - window.shown.end).max(READ_BYTES);
                     let more = more.min(end - window.shown.end);
-                    if self.move_window(of.number, &mut window, at, more).is_err() {
+                    let Ok(read) = self.move_window(of.number, &mut window, at, more, dead) else {
                         return true;
-                    }
-                    work.report.bytes_read += more;
-                    Counters::add(&self.store.counters.defragment_read_bytes, more);
-                    if !work.goes_on(DefragmentStep::Read, more) {
+                    };
+                    work.report.bytes_read += read;
+                    Counters::add(&self.store.counters.defragment_read_bytes, read);
+                    if !work.goes_on(DefragmentStep::Read, read) {
                         return false;
                     }
                 }
@@ -169,23 +178,24 @@ impl Core {
         }
     }
 
-    /// Lets a window begin at `at` and end `more` bytes later than before.
+    /// Lets a window begin at `at` and end `more` bytes later than before, with zeros for the `dead`. Answers the bytes read.
     fn move_window(
         &self,
         segment: u32,
         window: &mut Window,
         at: u64,
         more: u64,
-    ) -> crate::error::Result<()> {
+        dead: &[Range<u64>],
+    ) -> crate::error::Result<u64> {
         let passed = (at - window.shown.start).min(window.bytes.len() as u64);
         window.bytes.drain(..passed as usize);
         window.shown.start += passed;
         let old = window.bytes.len();
         window.bytes.resize(old + more as usize, 0);
-        let read = &mut window.bytes[old..];
-        self.store.value_log.read_segment(segment, window.shown.end, read)?;
+        let (from, out) = (window.shown.end, &mut window.bytes[old..]);
+        let read = self.store.value_log.read_segment_around(segment, from, out, dead)?;
         window.shown.end += more;
-        Ok(())
+        Ok(read)
     }
 }
 
@@ -193,6 +203,14 @@ impl Core {
 const HEADER_BYTES: u64 = 32;
 
 impl Window {
+    /// Leaps to `at`, if that is behind its end.
+    fn reach(&mut self, at: u64) {
+        if at > self.shown.end {
+            self.bytes.clear();
+            self.shown = at..at;
+        }
+    }
+
     /// What it shows from `at` on.
     fn from(&self, at: u64) -> &[u8] {
         self.bytes.get((at - self.shown.start) as usize..).unwrap_or_default()
