@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use super::Found;
 use super::reserves::pause_us as pause_of;
-use crate::api::Condition;
+use crate::api::{Condition, Continue, DefragmentOptions};
 use crate::core::Core;
 use crate::error::{ErrorKind, Result};
 use crate::io::OsDisk;
-use crate::io::testing::scratch_dir;
+use crate::io::testing::{FaultDisk, Operation, scratch_dir};
 use crate::jobs::Scheduler;
 use crate::options::Options;
 use crate::recovery;
@@ -108,4 +108,32 @@ fn puts_pause_later_when_a_checkpoint_would_free_much() {
             break assert_eq!(pause_us, pause_of(expected, 0, limits.slow_below));
         }
     }
+}
+
+#[test]
+fn defragment_hands_large_copies_to_the_device_at_once_only_when_space_is_short() {
+    let handed_over = |is_short| {
+        let dir = scratch_dir();
+        let disk = FaultDisk::new(Arc::new(OsDisk::new(dir.path())));
+        let core = recovery::open(disk.clone(), Options::for_tests()).unwrap();
+        // A segment and a bit, of which a quarter stays.
+        let keys = (0..20u8).map(|key| [key]);
+        for key in keys.clone() {
+            core.put(&key, &vec![7; 1 << 20], &Condition::None).unwrap();
+        }
+        for key in keys.filter(|[key]| key % 4 != 0) {
+            core.delete(&key, &Condition::None).unwrap();
+        }
+        core.checkpoint().unwrap();
+        let before = disk.count(Operation::BeginWriteBack);
+        // Again and again: each look at the disk finds room.
+        let control = |_| {
+            core.space.is_short.store(is_short, Ordering::Relaxed);
+            Continue::Yes
+        };
+        let report = core.defragment(&DefragmentOptions::default(), &control).unwrap();
+        assert!(report.bytes_moved > 1 << 20, "{report:?}");
+        disk.count(Operation::BeginWriteBack) > before
+    };
+    assert_eq!([false, true].map(handed_over), [false, true]);
 }

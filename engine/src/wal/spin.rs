@@ -139,6 +139,8 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
+    use crate::wal::reference::{SyncValues, no_values};
+    use crate::wal::testing::{append, options, os_disk, replay};
 
     const SYNC: Duration = Duration::from_micros(150);
 
@@ -201,5 +203,25 @@ mod tests {
         };
         assert_eq!([9, 15, 60_000].map(|away_ms| groups_without(away_ms, 2)), [0, 3200, 6667]);
         assert_eq!(groups_without(15, 1), 0);
+    }
+
+    #[test]
+    fn the_flusher_takes_only_groups_with_values_off_the_rest() {
+        // Far more than a real stop of this machine would leave.
+        const REST_NS: u64 = u64::MAX;
+        let is_shortened = |sync_values: SyncValues| {
+            let dir = tempfile::tempdir().unwrap();
+            let wal = replay(&os_disk(&dir), 0, 0).unwrap().start(&options(), sync_values).unwrap();
+            let rest_ns = &wal.shared.spin.rest_ns;
+            // The flusher may be so quick that a group has one record.
+            (0..50).any(|_| {
+                rest_ns.store(REST_NS, Ordering::Relaxed);
+                let last = (0..8).map(|_| append(&wal, b"value").unwrap()).max().unwrap();
+                wal.wait(last).unwrap();
+                (REST_NS / 2..REST_NS).contains(&rest_ns.load(Ordering::Relaxed))
+            })
+        };
+        assert!(is_shortened(Box::new(|first| first())));
+        assert!(!is_shortened(no_values()));
     }
 }

@@ -6,7 +6,9 @@ use std::time::Instant;
 use tonic::{Code, Status};
 use vmemkv_proto::internal::v1::get_move_response::Phase;
 use vmemkv_proto::internal::v1::prepare_import_response::Outcome;
-use vmemkv_proto::internal::v1::{Addressee, InstanceState, OpenMove, StartMoveRequest};
+use vmemkv_proto::internal::v1::{
+    Addressee, InstanceState, OpenMove, PrepareImportRequest, StartMoveRequest,
+};
 use vmemkv_proto::v1;
 use vmemkv_proto::v1::routing_error::Kind;
 
@@ -456,4 +458,24 @@ async fn a_shard_that_has_come_is_told_of_until_the_routers_know() {
     pair.router.with(|script| script.heartbeats.clear());
     eventually(async || pair.router.with(|script| script.heartbeats.len() > 4)).await;
     assert!(pair.router.with(|script| !script.confirmed.contains(&SHARD)));
+}
+
+/// Routers keep the reason, log it and show it to whoever may see operations.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_over_a_served_range_is_refused_without_its_keys() {
+    let pair = Pair::start().await;
+    let order = PrepareImportRequest {
+        to: Some(pair.addressee(&pair.source)),
+        map_version: 1,
+        operation_id: OPERATION,
+        attempt: 1,
+        shard_id: 9,
+        epoch: BEFORE,
+        start: "s3cret".into(),
+        end: "t".into(),
+        bytes: 1000,
+    };
+    let answer = Pair::orders(&pair.source).await.prepare_import(order).await.unwrap();
+    let Some(Outcome::Refused(refused)) = answer.into_inner().outcome else { panic!("done") };
+    assert!(refused.reason.contains("ranges") && !refused.reason.contains("s3cret"), "{refused:?}");
 }

@@ -1,5 +1,9 @@
 //! Callers that have gone, and callers that want to hear something.
 
+use tokio_stream::wrappers::{TcpListenerStream, UnboundedReceiverStream};
+use vmemkv_proto::v1::kv_server::KvServer;
+use vmemkv_secure::{Buffers, Holding};
+
 use super::*;
 
 /// A writer that was ended while its servers were away: nothing of it comes up when they are back.
@@ -66,4 +70,50 @@ async fn an_idle_stream_ends_with_its_deadline() {
     let ends = tokio::time::timeout(Duration::from_secs(60), ends).await.unwrap();
     let codes = <[_; 3]>::from(ends).map(|end| end.unwrap_err().code());
     assert_eq!(codes, [Code::DeadlineExceeded; 3]);
+}
+
+/// A client of another proxy before the same servers, with so few bytes of buffers.
+async fn with_buffers(set: &Set, limit_bytes: u64) -> KvClient<Channel> {
+    let map = Arc::new(Map(Arc::clone(&set.fake.state)));
+    let proxy = Proxy::over(map, Wire::default(), Arc::new(|| (7, 9)));
+    let buffers = Arc::new(Buffers::new("buffer_bytes", limit_bytes));
+    let service = KvServer::with_interceptor(proxy, move |mut request: Request<()>| {
+        request.extensions_mut().insert(Holding::new(&buffers, Arc::default()));
+        Ok(request)
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let server = tonic::transport::Server::builder();
+    tokio::spawn(server.serve_with_incoming(service, TcpListenerStream::new(listener)));
+    KvClient::connect(format!("http://{address}")).await.unwrap()
+}
+
+/// Other writes of that frame may still be on their way, and its caller never hears of later frames.
+#[tokio::test]
+async fn a_frame_whose_answer_is_shed_keeps_its_keys_until_the_stream_ends() {
+    let set = set().await;
+    let (slow, large) = (key(10), key(30));
+    set.fake.state.lock().data.insert(large.clone().into(), vec![7; 1 << 20].into());
+    let frame = |operation: Operation| v1::BatchPutRequest {
+        operations: vec![operation.into_wire()],
+        ..Default::default()
+    };
+    let (frames, sent) = tokio::sync::mpsc::unbounded_channel();
+    // The first frame, for another server, keeps the stream from ending.
+    set.fake.fault("batch_put", Fault::Late(Duration::from_secs(1)));
+    frames.send(frame(Operation::put(&slow, "x"))).unwrap();
+    let mut kv = with_buffers(&set, 1 << 20).await;
+    let mut answers = kv.batch_put(UnboundedReceiverStream::new(sent)).await.unwrap().into_inner();
+    fake::until(|| set.fake.calls("batch_put") == 1).await;
+    frames.send(frame(Operation::put_if_absent(&large, "x"))).unwrap();
+    frames.send(frame(Operation::put(&large, "too early"))).unwrap();
+
+    let error = loop {
+        match answers.message().await {
+            Ok(answer) => assert!(answer.is_some_and(|answer| answer.done)),
+            Err(status) => break ApiError::from(status),
+        }
+    };
+    assert_eq!((error.kind, error.not_applied), (ErrorKind::ResourceExhausted, false));
+    assert_eq!(set.fake.state.lock().applied, [slow]);
 }
