@@ -14,6 +14,7 @@ mod lock_file;
 mod open_files;
 mod os;
 mod read_buffer;
+mod read_queue;
 mod read_together;
 pub mod testing;
 

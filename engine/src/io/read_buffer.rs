@@ -37,6 +37,11 @@ impl ReadBuffer {
         pool.in_use += 1;
         Some(Self(Some(page)))
     }
+
+    /// Where it begins, for a device. Unlike a reference, this may be had while the device writes there.
+    pub(super) fn address(&self) -> usize {
+        self.0.as_ref().map_or(0, |page| page.start().as_ptr().expose_provenance())
+    }
 }
 
 impl Deref for ReadBuffer {

@@ -64,10 +64,13 @@ impl Cold {
         Location(at)
     }
 
+    fn path_of(&self, at: Location) -> std::path::PathBuf {
+        self.dir.path().join(format!("t2/{}.t2", self.core.store.value_log.segment_of(at)))
+    }
+
     fn damage(&self, number: usize) {
         let (log, at) = (&self.core.store.value_log, self.location(number));
-        let path = self.dir.path().join(format!("t2/{}.t2", log.segment_of(at)));
-        let file = std::fs::File::options().write(true).open(path).unwrap();
+        let file = std::fs::File::options().write(true).open(self.path_of(at)).unwrap();
         file.write_all_at(b"damage", log.offset_in_segment(at) + 100).unwrap();
     }
 
@@ -107,22 +110,58 @@ impl Cold {
 
 #[test]
 fn what_is_read_stays_in_memory_unless_that_is_short() {
+    let scan = |cold: &Cold, reverse| {
+        let numbers = cold.scan(&ScanOptions { reverse, ..ScanOptions::default() });
+        assert_eq!(numbers.unwrap().len(), KEYS);
+    };
+    let batch = |cold: &Cold| assert_eq!(cold.failures_of_a_batch(), []);
+    let reads: [&dyn Fn(&Cold); 3] = [&|cold| scan(cold, false), &|cold| scan(cold, true), &batch];
     for (step, value_bytes) in [(SCATTERED, 6000), (SCATTERED, 30_000), (IN_ORDER, 30_000)] {
-        let cold = Cold::new(step, value_bytes, Compression::None);
-        let scan = |reverse| {
-            let numbers = cold.scan(&ScanOptions { reverse, ..ScanOptions::default() });
-            assert_eq!(numbers.unwrap().len(), KEYS);
-        };
-        let batch = || assert_eq!(cold.failures_of_a_batch(), []);
-        let reads: [&dyn Fn(); 3] = [&|| scan(false), &|| scan(true), &batch];
-        let kept = cold.kept_by(reads[0]);
-        assert!(kept > KEYS * 3 / 4, "{step}, {value_bytes}: {kept}");
-        cold.core.store.value_log.make_memory_short();
         for (number, read) in reads.into_iter().enumerate() {
-            let kept = cold.kept_by(read);
-            assert!(kept < KEYS / 2, "{step}, {value_bytes}, read {number}: {kept}");
+            let case = format!("{step}, {value_bytes}, read {number}");
+            let cold = Cold::new(step, value_bytes, Compression::None);
+            let kept = cold.kept_by(|| scan(&cold, false));
+            assert!(kept > KEYS * 3 / 4, "{case}: {kept}");
+            cold.core.store.value_log.make_memory_short();
+            let kept = cold.kept_by(|| read(&cold));
+            assert!(kept < KEYS / 2, "{case}: {kept}");
+            // Small ones stay when they are missed again.
+            let kept = cold.kept_by(|| read(&cold));
+            assert_eq!(kept > KEYS / 2, value_bytes == 6000, "{case}, again: {kept}");
         }
     }
+}
+
+#[test]
+fn what_was_found_missing_is_fetched_unasked_and_not_again_once_it_is_admitted() {
+    let cold = Cold::new(SCATTERED, 1000, Compression::None);
+    let log = &cold.core.store.value_log;
+    log.all_cold.store(false, Ordering::Relaxed);
+    let reads_of_a_batch = || {
+        let before = log.stats().cold_reads;
+        assert_eq!(cold.failures_of_a_batch(), []);
+        log.stats().cold_reads - before
+    };
+    cold.kept_by(|| cold.core.get_each(&[key(1)], &mut |_, value| assert!(value.is_ok())));
+    // They come to memory behind the back of the hints.
+    std::fs::read(cold.path_of(cold.location(0))).unwrap();
+    assert!(reads_of_a_batch() > 10);
+    assert_eq!(reads_of_a_batch(), 0);
+}
+
+#[test]
+fn a_record_that_is_known_to_be_missing_ends_the_trust_in_those_that_were_seen() {
+    let cold = Cold::new(IN_ORDER, 1000, Compression::None);
+    cold.core.store.value_log.all_cold.store(false, Ordering::Relaxed);
+    let failures = |numbers: &[usize]| {
+        let (keys, mut failures) = (Vec::from_iter(numbers.iter().copied().map(key)), 0);
+        cold.core.get_each(&keys, &mut |_, value| failures += usize::from(value.is_err()));
+        failures
+    };
+    // It is missing with all around it, comes in, and is seen there.
+    cold.kept_by(|| assert_eq!(failures(&[40]) + failures(&[40]), 0));
+    cold.damage(40);
+    cold.kept_by(|| assert_eq!(failures(&[100, 40]), 1));
 }
 
 #[test]

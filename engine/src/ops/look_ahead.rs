@@ -99,6 +99,8 @@ impl LookAhead {
         let (mut entries, mut fetched, mut bytes, mut run_bytes) = (0, 0, 0, 0);
         let wanted_bytes = (left.bytes as f64 * self.packing) as u64;
         let (log, last, mut fetch) = (&core.store.value_log, &mut self.last, Fetch::default());
+        // Before the next is taken, so that a scan holds one buffer for them.
+        reader.fetched = Fetched::default();
         let mut small = Small::default();
         let manner = Manner { reverse, settles: false, ..Manner::SERVED };
         let walked = core.walk_over(rest, manner, |&Visited { entry, .. }| {
@@ -128,8 +130,6 @@ impl LookAhead {
         fetched += records;
         core.count_cold_jumps(key, jumps);
         self.ahead += entries;
-        // Before the next is taken, so that a scan holds one buffer for them.
-        reader.fetched = Fetched::default();
         reader.fetched = fetch.finish();
         // The next look would put others in their place.
         self.most = if reader.fetched.is_empty() { self.ahead } else { 0 };

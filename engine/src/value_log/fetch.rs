@@ -12,13 +12,16 @@ use std::ops::Range;
 use super::ValueLog;
 use super::admission::Admission;
 use super::location::Location;
+use super::placement::PAGE;
 use super::read::is_base;
 use super::read_policy::is_large;
+use super::residency::ASKED_PAGES;
 use super::segment::Segment;
 use crate::io::{File, ReadTogether, Reads};
 use crate::options::ReadPolicy;
+use crate::sync::primitives::atomic::Ordering;
 
-/// Records that are going to be read past the page cache.
+/// Records that are being read past the page cache.
 #[derive(Default)]
 pub(crate) struct Fetch<'a> {
     reads: Reads<'a>,
@@ -47,7 +50,7 @@ struct Place {
 }
 
 impl Fetch<'_> {
-    /// Reads them, and waits for all. Those for which that fails are fetched like the others.
+    /// Waits for all of them. Those whose read fails are fetched like the others.
     #[inline]
     pub(crate) fn finish(mut self) -> Fetched {
         if self.parts.is_empty() {
@@ -87,7 +90,9 @@ impl ValueLog {
     #[inline]
     pub(crate) fn expect<'a>(&'a self, at: Location, fetch: &mut Fetch<'a>) -> bool {
         let Ok((segment, within)) = self.locate(at) else { return false };
-        let is_cold = is_base(segment, within, at) && !self.base_is_resident(segment, within, at);
+        let is_there = || !self.is_missing(segment, at);
+        let is_cold = is_base(segment, within, at)
+            && !self.base_is_resident_by(segment, within, at, is_there);
         if is_cold {
             self.ask_disk(&self.get_admission, segment, &[at], fetch);
         } else {
@@ -96,7 +101,7 @@ impl ValueLog {
         is_cold
     }
 
-    /// The same for a stretch of a scan, or one record. It goes by what the kernel says and leaves the processor alone; answers
+    /// The same for a stretch of a scan, or one record. It trusts no hint that a record is in memory, and leaves the processor alone; answers
     /// those that the disk is asked for: from the first to the last one that is not in memory.
     pub(crate) fn expect_in_scan<'a, 'b>(
         &'a self,
@@ -109,6 +114,13 @@ impl ValueLog {
         else {
             return &[];
         };
+        if stretch.len() == 1 {
+            if !self.is_all_cold() && !self.is_missing(segment, first) {
+                return &[];
+            }
+            self.ask_disk(&self.scan_admission, segment, stretch, fetch);
+            return stretch;
+        }
         let bytes = first.offset()..last.end();
         let resident_end = if self.is_all_cold() { 0 } else { self.mapping.resident_end(bytes) };
         let cold = &stretch[stretch.partition_point(|at| at.end() <= resident_end)..];
@@ -124,6 +136,25 @@ impl ValueLog {
         next.is_close_behind(one)
             && self.segment_of(one) == self.segment_of(next)
             && self.is_among_base(next)
+    }
+
+    /// Whether a record is to come from the disk. To ask the kernel costs half as much processor time as the read, so of
+    /// small ones that are missing this is remembered.
+    fn is_missing(&self, segment: &Segment, at: Location) -> bool {
+        let (within, len) = (u64::from(segment.within(at)), at.allocated());
+        let hints = &segment.residency;
+        if !is_large(at) && hints.is_missing(within, len) {
+            return true;
+        }
+        let is_missing = !self.mapping.is_resident(at.offset(), len);
+        // Relaxed: a hint. Pages above the base may be written yet, and are in memory then.
+        let base = u64::from(segment.base.load(Ordering::Relaxed));
+        if is_missing && !is_large(at) && within + len <= base {
+            let count = |from: u64| ((base - from) / PAGE).min(ASKED_PAGES);
+            let kernel = |from| self.mapping.missing_pages(segment.start + from, count(from));
+            hints.note_missing(within, len, kernel);
+        }
+        is_missing
     }
 
     /// Asks for a stretch by one read.
@@ -148,6 +179,7 @@ impl ValueLog {
             && self.read_policy == ReadPolicy::Adaptive
             && file.direct().is_some_and(|file| fetch.reads.add(file, within, len));
         if !goes_past {
+            segment.residency.forget_missing(within, len);
             return file.fetch(within, len);
         }
         let part = fetch.parts.len();

@@ -194,18 +194,28 @@ impl Mapping {
         let mut pages = [0u8; PAGES_AT_ONCE as usize];
         while at < end {
             let count = (end - at).div_ceil(PAGE).min(PAGES_AT_ONCE);
-            let start = self.random.address(at, (end - at).min(count * PAGE));
-            // SAFETY: mincore reads no memory of the range (an unmapped one is an error) and writes
-            // one byte for each of the `count` pages.
-            let failed = unsafe {
-                libc::mincore(start.cast(), (count * PAGE) as usize, pages.as_mut_ptr()) != 0
-            };
-            let missing = pages[..count as usize].iter().position(|page| failed || page & 1 == 0);
-            if let Some(page) = missing {
+            if let Some(page) = self.are_missing(at, &mut pages[..count as usize]).position(|is| is)
+            {
                 return (at + page as u64 * PAGE).max(offset);
             }
             at += count * PAGE;
         }
         end
+    }
+
+    /// Which of so many pages from `offset` on are not in the page cache, a bit each; at most 64.
+    pub(super) fn missing_pages(&self, offset: u64, count: u64) -> u64 {
+        let mut pages = [0; u64::BITS as usize];
+        let are_missing = self.are_missing(offset, &mut pages[..count as usize]);
+        are_missing.rev().fold(0, |bits, is_missing| bits << 1 | u64::from(is_missing))
+    }
+
+    /// Asks the kernel about a page for each byte of `room`. All are missing when it does not say.
+    fn are_missing(&self, offset: u64, room: &mut [u8]) -> impl DoubleEndedIterator<Item = bool> {
+        let len = room.len() as u64 * PAGE;
+        let start = self.random.address(offset, len);
+        // SAFETY: mincore reads no memory of the range (an unmapped one is an error) and writes one byte for each page.
+        let failed = unsafe { libc::mincore(start.cast(), len as usize, room.as_mut_ptr()) != 0 };
+        room.iter().map(move |page| failed || page & 1 == 0)
     }
 }

@@ -7,8 +7,8 @@ use super::{Location, ValueLog};
 impl ValueLog {
     /// As if records that were admitted had been found evicted.
     pub(crate) fn make_memory_short(&self) {
-        self.get_admission.admits(0, true);
-        self.scan_admission.admits(0, true);
+        self.get_admission.admits(0, 0, true);
+        self.scan_admission.admits(0, 0, true);
     }
 
     /// Drops all records from the page cache.

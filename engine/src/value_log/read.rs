@@ -188,6 +188,7 @@ impl ValueLog {
     fn copy_cold(&self, segment: &Segment, location: Location, out: &mut Vec<u8>) -> Result<()> {
         let (file, within) = (&*segment.file, u64::from(segment.within(location)));
         if self.admits(&self.get_admission, segment, location, location.allocated()) {
+            segment.residency.forget_missing(within, location.allocated());
             return copy(file, within, location, out);
         }
         out.resize(location.allocated() as usize, 0);
@@ -284,15 +285,26 @@ impl ValueLog {
         within: u64,
         location: Location,
     ) -> bool {
-        let (offset, len) = (location.offset(), location.allocated());
-        let kernel = || self.mapping.is_resident(offset, len);
+        let kernel = || self.mapping.is_resident(location.offset(), location.allocated());
+        self.base_is_resident_by(segment, within, location, kernel)
+    }
+
+    /// The same with another way to ask the kernel.
+    #[inline]
+    pub(super) fn base_is_resident_by(
+        &self,
+        segment: &Segment,
+        within: u64,
+        location: Location,
+        kernel: impl FnOnce() -> bool,
+    ) -> bool {
         // To ask takes no time beside that of a large record, but a wrong hint means a fault, and a read of
         // the device, for each of its pages.
         !self.is_all_cold()
             && if is_large(location) {
                 kernel()
             } else {
-                segment.residency.check(within, len, kernel)
+                segment.residency.check(within, location.allocated(), kernel)
             }
     }
 

@@ -164,6 +164,7 @@ impl ValueLog {
         let mut read = |wanted: Range<u64>| {
             reader.bytes.resize((wanted.end - wanted.start) as usize, 0);
             reader.start = at.offset() - within + wanted.start;
+            segment.residency.forget_missing(wanted.start, wanted.end - wanted.start);
             segment.file.read_at(wanted.start, &mut reader.bytes)
         };
         let result = read(pages(record.clone(), window, way, 0..base)).or_else(|error| match way {

@@ -90,7 +90,7 @@ impl ValueLog {
                 && reads.add(direct, part.start, len)
         };
         let cold: Vec<_> = parts.extract_if(.., is_taken).collect();
-        let read = if cold.is_empty() { None } else { reads.read() };
+        let read = reads.read();
         for (number, part) in cold.into_iter().enumerate() {
             match read.as_ref().and_then(|read| read.part(number)) {
                 Some(bytes) => place_of(&part, offset, out).copy_from_slice(bytes),
