@@ -15,6 +15,7 @@ use crate::options::Options;
 use crate::recovery;
 use crate::store::Planned;
 use crate::sync::WordIndex;
+use crate::sync::epoch;
 use crate::types::{KeyRange, Lsn, Value};
 
 fn put(core: &Core, key: &[u8], value: &[u8]) -> Lsn {
@@ -86,7 +87,7 @@ fn regions_that_a_slow_reader_has_kept_go_once_memory_is_counted() {
     core.reorganize(None).unwrap();
     fill(1);
     let old = Arc::downgrade(&core.store.table.load().shards()[0].load().sorted);
-    let reader = crossbeam_epoch::pin();
+    let reader = epoch::pin();
     core.reorganize(None).unwrap();
     assert!(old.upgrade().is_some(), "the reader may look at it");
     drop(reader);

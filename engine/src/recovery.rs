@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::sync::epoch;
 use crate::sync::primitives::Mutex;
 
 use crate::api::{Continue, InstanceState, OpeningPhase};
@@ -71,6 +72,7 @@ fn recover(
     opening: &Opening<'_>,
 ) -> Result<Core> {
     options.validate()?;
+    epoch::prepare();
     directory::check(&*disk, &options)?;
     let root = disk.root().to_path_buf();
     disk.create_dir(Path::new("")).map_err(|error| Error::io("create", &root, &error))?;

@@ -13,7 +13,6 @@ mod read;
 use std::sync::Arc;
 
 use arc_swap::Guard as Guarded;
-use crossbeam_epoch::Guard;
 
 use crate::compression::Packed;
 use crate::error::{Error, ErrorKind, Result};
@@ -22,6 +21,7 @@ use crate::options::{MAX_INLINE_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES, Options};
 use crate::results::Results;
 use crate::stats::{CounterLanes, Counters};
 use crate::sync::Published;
+use crate::sync::epoch::Guard;
 use crate::tally::{Tally, Values};
 use crate::types::{Value, ValueAt};
 use crate::value_log::{Allocation, Location, Stored, TailWriter, ValueLog};
@@ -127,9 +127,8 @@ impl Store {
         self.table.load().shards().iter().fold(tables, |all, shard| shard.release() && all)
     }
 
-    /// The same for what is known to be out of reach, without a wait for anybody.
+    /// The same for what is out of reach by now, without a wait for anybody.
     pub(crate) fn release_past(&self) {
-        crossbeam_epoch::pin().flush();
         self.table.release_past();
         for shard in self.table.load().shards() {
             shard.release_past();

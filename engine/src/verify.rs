@@ -14,6 +14,7 @@ use crate::jobs::ReadLimit;
 use crate::ops::Walk;
 use crate::recovery::load_manifest;
 use crate::store::{Store, escape};
+use crate::sync::epoch;
 use crate::types::{CheckpointId, InstanceId, KeyRange};
 use crate::value_log::Location;
 use crate::wal;
@@ -160,7 +161,7 @@ impl Store {
     /// Checks what the index says of a key and the record that it points to.
     pub(crate) fn verify_key(&self, key: &[u8], report: &mut VerifyReport) {
         loop {
-            let guard = crossbeam_epoch::pin();
+            let guard = epoch::pin();
             let Ok(Some(slot)) = self.slot_of(key) else { return };
             let checked = match slot {
                 Slot::Tombstone => return,

@@ -13,7 +13,6 @@ use std::time::Instant;
 use crate::sync::Published;
 use crate::sync::primitives::Mutex;
 use arc_swap::Guard;
-use crossbeam_epoch::Guard as EpochGuard;
 
 use super::append_region::AppendRegion;
 use super::bundle::Bundle;
@@ -26,6 +25,7 @@ use super::revision_counter::RevisionCounter;
 use super::sorted_region::SortedRegion;
 use crate::api::InstanceState;
 use crate::error::{Error, ErrorKind, Result};
+use crate::sync::epoch::Guard as EpochGuard;
 use crate::types::{InstanceId, KeyRange, Life, Revision, ShardId};
 
 /// Smallest capacity of an append region (bounded by the option): holds two full batches.

@@ -10,6 +10,7 @@ use crate::index::Slot;
 use crate::io::OsDisk;
 use crate::options::{Compression, Options};
 use crate::recovery;
+use crate::sync::epoch;
 use crate::sync::primitives::atomic::Ordering;
 use crate::types::KeyRange;
 use crate::value_log::{Access, Location, ScanReader};
@@ -264,7 +265,7 @@ fn damage_that_a_window_has_brought_to_memory_is_not_trusted_there() {
     let cold = Cold::new(IN_ORDER, 30_000, Compression::None);
     cold.damage(10);
     // A scan that ends before it comes there.
-    let (log, guard) = (&cold.core.store.value_log, crossbeam_epoch::pin());
+    let (log, guard) = (&cold.core.store.value_log, epoch::pin());
     let mut reader = ScanReader::default();
     (0..20).for_each(|number| reader.expect_in_run(cold.location(number)));
     let access = Access::Scan(&mut reader);

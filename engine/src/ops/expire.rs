@@ -17,6 +17,7 @@ use crate::index::{Entry, Slot};
 use crate::ops::write::record_bytes;
 use crate::stats::Counters;
 use crate::sync::WordIndex;
+use crate::sync::epoch;
 use crate::types::Lsn;
 use crate::value_log::{Access, Location};
 use crate::wal::Op;
@@ -93,7 +94,7 @@ impl Core {
 
     /// Whether the value of a key is there and has expired. Reads it only if it may.
     fn has_expired(&self, key: &[u8]) -> Result<bool> {
-        let guard = crossbeam_epoch::pin();
+        let guard = epoch::pin();
         let entry = self.store.entry_of(key)?.filter(|entry| entry.may_expire());
         let Some(Slot::Value(at)) = entry.map(Entry::decode) else { return Ok(false) };
         let mut buffer = Vec::new();

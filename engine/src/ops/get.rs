@@ -13,6 +13,7 @@ use crate::options::Visibility;
 use crate::stats::Counters;
 use crate::store::Store;
 use crate::sync::WordIndex;
+use crate::sync::epoch;
 use crate::value_log::{Access, Location};
 
 impl Core {
@@ -51,7 +52,7 @@ impl Core {
         // Far from all else that is looked at, which it would come behind.
         self.stripes.expect(WordIndex::of_hash(hash));
         {
-            let guard = crossbeam_epoch::pin();
+            let guard = epoch::pin();
             let mut buffer = Vec::new();
             let slot = self.store.served_slot_of_hashed(hash, key, &guard)?;
             let found = match &slot {
@@ -81,7 +82,7 @@ impl Core {
     pub(crate) fn try_get(&self, key: &[u8]) -> Result<TryGet> {
         Store::check_key(key)?;
         let found = {
-            let guard = crossbeam_epoch::pin();
+            let guard = epoch::pin();
             match self.store.served_slot_of(key, &guard)? {
                 Some(Slot::Value(at)) if !self.store.value_log.is_at_hand(Location(at), &guard) => {
                     return Ok(TryGet::Cold);

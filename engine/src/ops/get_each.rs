@@ -10,6 +10,7 @@ use crate::error::Result;
 use crate::index::{Approach, Entry, Slot, key_hash};
 use crate::store::Store;
 use crate::sync::WordIndex;
+use crate::sync::epoch;
 use crate::value_log::{Access, Fetch, Location};
 
 /// Keys that are looked up side by side. More would push what comes first out of the processor's cache; a drive answers
@@ -69,7 +70,7 @@ impl Core {
         reads: bool,
         show: &mut impl FnMut(usize, Result<Option<&[u8]>>),
     ) -> Vec<usize> {
-        let guard = crossbeam_epoch::pin();
+        let guard = epoch::pin();
         let table = self.store.table.view(&guard);
         let mut all = [Sought::default(); TOGETHER];
         let all = &mut all[..keys.len()];

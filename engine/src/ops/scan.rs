@@ -8,8 +8,6 @@
 //! - each key that is there from before the chunk to after it is delivered once;
 //! - keys that have [expired](super::expire) are deleted before the chunk is delivered without them.
 
-use crossbeam_epoch::Guard;
-
 use crate::api::{ScanChunk, ScanOptions};
 use crate::core::Core;
 use crate::error::Result;
@@ -20,6 +18,7 @@ use crate::ops::scan_path::ScanPath;
 use crate::options::Visibility;
 use crate::stats::Counters;
 use crate::sync::WordIndex;
+use crate::sync::epoch::{self, Guard};
 use crate::types::{KeyRange, Lsn};
 use crate::value_log::{Access, Checksums, Location};
 
@@ -257,7 +256,7 @@ impl Core {
         let mut stopped = range.is_empty();
         if !stopped {
             // Held to the end of the chunk, so that what the index points to is not reused.
-            let guard = crossbeam_epoch::pin();
+            let guard = epoch::pin();
             let table = self.store.table.view(&guard);
             let shards = table.covering(range);
             'shards: for number in 0..shards.len() {

@@ -9,6 +9,7 @@ use crate::index::Slot;
 use crate::io::OsDisk;
 use crate::options::{Options, ReadPolicy};
 use crate::recovery;
+use crate::sync::epoch;
 
 /// Coprime to the step that spreads the puts.
 const KEYS: u64 = 16_001;
@@ -93,7 +94,7 @@ fn scans_count_their_jumps_only_while_they_wait_for_the_disk() {
         let keys = ScanOptions { keys_only: true, ..ScanOptions::default() };
         assert_eq!(scan(&core, keys), 0, "no value is read");
         let Some(Slot::Value(at)) = core.store.slot_of(&key(7)).unwrap() else { panic!() };
-        if core.store.value_log.is_at_hand(Location(at), &crossbeam_epoch::pin()) {
+        if core.store.value_log.is_at_hand(Location(at), &epoch::pin()) {
             println!("this file system does not evict: the test shows nothing");
             return;
         }

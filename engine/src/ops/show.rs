@@ -5,7 +5,6 @@
 //! is with the first that has expired, which has to be deleted.
 
 use crate::api::{ScanEnd, ScanOptions};
-use crossbeam_epoch::Guard;
 
 use crate::core::Core;
 use crate::error::Result;
@@ -15,6 +14,7 @@ use crate::ops::scan::{CHUNK_BYTES, Manner, Visited, Visitor, Walk};
 use crate::ops::scan_path::ScanPath;
 use crate::stats::Counters;
 use crate::sync::WordIndex;
+use crate::sync::epoch::Guard;
 use crate::value_log::{Access, Location};
 
 /// Size of a part when the caller does not say: more than of copies, for it takes no memory.

@@ -16,6 +16,7 @@ use crate::ops::group::op;
 use crate::results::{Claim, Claimed, Prepared, What, misused};
 use crate::stats::Counters;
 use crate::store::{Planned, Store};
+use crate::sync::epoch;
 use crate::sync::{Held, WordIndex};
 use crate::types::{InstanceId, Lsn, RequestId, Revision, Value};
 use crate::wal::{Body, Op, Permit, Record, Section};
@@ -145,7 +146,7 @@ impl Core {
 
     /// Whether a key is there. Call under its stripe.
     pub(super) fn exists(&self, key: &[u8]) -> Result<bool> {
-        let slot = self.store.served_slot_of(key, &crossbeam_epoch::pin())?;
+        let slot = self.store.served_slot_of(key, &epoch::pin())?;
         Ok(slot.is_some_and(|slot| !matches!(slot, Slot::Tombstone)))
     }
 

@@ -3,12 +3,11 @@
 //! Invariant: what is there is shown, with the time at which it expires (0: never) beside it. Whether that
 //! time has come is for the operation to say, which then deletes the key: see [`crate::ops`].
 
-use crossbeam_epoch::Guard;
-
 use super::Store;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::{Entry, Slot};
 use crate::stats::Counters;
+use crate::sync::epoch::{self, Guard};
 use crate::value_log::{Access, Location, View};
 
 impl Store {
@@ -32,7 +31,7 @@ impl Store {
     /// The same, and when it expires.
     pub(crate) fn read_expiring(&self, key: &[u8]) -> Result<Option<(Vec<u8>, u64)>> {
         // The pin keeps the record's segment from being reused between look-up and copy.
-        let guard = crossbeam_epoch::pin();
+        let guard = epoch::pin();
         match self.served_slot_of(key, &guard)? {
             Some(slot) => self.read_slot(key, slot, Access::Point, &guard),
             None => Ok(None),

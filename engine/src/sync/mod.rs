@@ -3,6 +3,7 @@
 //! Invariant: this folder knows neither index nor logs.
 
 mod bell;
+pub(crate) mod epoch;
 #[cfg(shuttle)]
 pub(crate) mod explore;
 #[cfg(shuttle)]

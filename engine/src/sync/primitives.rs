@@ -5,8 +5,8 @@
 //! for, or be interrupted at while others look, comes from here (`cargo xtask tidy` sees to it),
 //! so that the explorer runs the code that ships and not a copy of it.
 //!
-//! Not from here: counters for statistics, and `crossbeam_epoch`, which works under the explorer as
-//! it is (all its threads are one thread of the system, so a pin of any of them is a pin of all).
+//! Not from here: counters for statistics, and [epochs](super::epoch), which work under the explorer as
+//! they are (all its threads are one thread of the system, so a pin of any of them is a pin of all).
 
 #[cfg(not(shuttle))]
 mod chosen {
@@ -30,6 +30,6 @@ use super::explored as chosen;
 pub(crate) use chosen::*;
 /// Never explored: for replay, which works on one thread there.
 pub(crate) use crossbeam_channel as channel;
-/// Never explored: for what `crossbeam_epoch` runs when it collects, at any moment. Nothing from
+/// Never explored: for what is held for a moment, also by a thread that ends. Nothing from
 /// this module may be used while it is held.
 pub(crate) use parking_lot::Mutex as PlainMutex;

@@ -1,6 +1,6 @@
 //! [`Published`]: a value that is replaced as a whole, and that readers look at without a write to memory.
 //!
-//! There are two ways to it. Whoever keeps what it loads gets a share. Readers that hold a `crossbeam_epoch` guard
+//! There are two ways to it. Whoever keeps what it loads gets a share. Readers that hold a [`Guard`]
 //! anyhow, since the value log needs it, follow a plain pointer: a share, even a borrowed one, costs several
 //! locked instructions, which is a good part of a look-up.
 //!
@@ -13,12 +13,12 @@
 use std::sync::Arc;
 
 use arc_swap::Guard as Share;
-use crossbeam_epoch::Guard;
 
+use super::epoch::{Grace, Guard};
 use super::primitives::atomic::{AtomicPtr, Ordering};
-use super::primitives::{ArcSwap, Mutex, PlainMutex};
+use super::primitives::{ArcSwap, Mutex};
 
-/// How often a release tries to outlast the guards: each needs a few rounds, if nobody rests with one.
+/// How often a release gives way to readers that have a guard: most are done in a moment.
 const ROUNDS: usize = 8;
 
 /// See the [module](self).
@@ -34,8 +34,7 @@ pub(crate) struct Published<T> {
 struct Replaced<T> {
     /// Held for readers.
     _value: Arc<T>,
-    /// Whether the guards of its time are gone.
-    is_past: Arc<PlainMutex<bool>>,
+    grace: Grace,
 }
 
 impl<T> Published<T> {
@@ -82,16 +81,11 @@ impl<T> Published<T> {
         if current.is_some_and(|current| !Arc::ptr_eq(current, &old)) {
             return false;
         }
-        let is_past = Arc::new(PlainMutex::new(false));
-        let guard = crossbeam_epoch::pin();
         self.plain.store(Arc::as_ptr(&value).cast_mut(), Ordering::Release);
         self.shared.store(value);
-        let signal = Arc::clone(&is_past);
-        guard.defer(move || *signal.lock() = true);
-        guard.flush();
-        drop(guard);
-        replaced.push(Replaced { _value: old, is_past });
         let past = take_past(&mut replaced);
+        // Not looked at yet: writers may be waiting for the caller.
+        replaced.push(Replaced { _value: old, grace: Grace::begin() });
         drop(replaced);
         drop(past);
         true
@@ -103,13 +97,12 @@ impl<T> Published<T> {
             if self.release_past() {
                 return true;
             }
-            crossbeam_epoch::pin().flush();
             super::primitives::thread::yield_now();
         }
         false
     }
 
-    /// Drops what is known to be out of reach by now; whether nothing is left.
+    /// Drops what is out of reach by now; whether nothing is left.
     pub(crate) fn release_past(&self) -> bool {
         let mut replaced = self.replaced.lock();
         let past = take_past(&mut replaced);
@@ -122,12 +115,13 @@ impl<T> Published<T> {
 
 /// Takes out what no reader can have.
 fn take_past<T>(replaced: &mut Vec<Replaced<T>>) -> Vec<Replaced<T>> {
-    replaced.extract_if(.., |value| *value.is_past.lock()).collect()
+    replaced.extract_if(.., |value| value.grace.is_over()).collect()
 }
 
 #[cfg(all(test, not(shuttle)))]
 mod tests {
     use super::*;
+    use crate::sync::epoch;
     use std::sync::atomic::{AtomicBool, AtomicUsize};
 
     /// Counts how many there are.
@@ -151,7 +145,7 @@ mod tests {
     fn a_value_stays_as_long_as_a_reader_may_look_at_it() {
         let count = Arc::default();
         let published = Published::new(Counted::new(&count, 1));
-        let guard = crossbeam_epoch::pin();
+        let guard = epoch::pin();
         let seen = published.view(&guard);
         published.store(Counted::new(&count, 2));
         published.release();
@@ -182,7 +176,7 @@ mod tests {
                     while !is_over.load(Ordering::Relaxed) {
                         // Whoever has a share has at most what a later view shows.
                         let shared = published.load().1;
-                        let guard = crossbeam_epoch::pin();
+                        let guard = epoch::pin();
                         let seen = published.view(&guard).1;
                         assert!(last <= shared && shared <= seen && seen < u64::MAX);
                         last = shared;

@@ -7,6 +7,7 @@ use super::{Access, Location, ValueLog, record, seqlock};
 use crate::io::testing::scratch_dir;
 use crate::io::{Disk, OsDisk};
 use crate::options::Options;
+use crate::sync::epoch;
 use crate::sync::explore::explore;
 use crate::sync::primitives::atomic::{AtomicU64, Ordering};
 use crate::sync::primitives::thread;
@@ -79,7 +80,7 @@ fn explore_b16_a_segment_is_not_reused_under_a_reader() {
             let (log, index) = (Arc::clone(&log), Arc::clone(&index));
             threads.push(thread::spawn(move || {
                 for _ in 0..3 {
-                    let guard = crossbeam_epoch::pin();
+                    let guard = epoch::pin();
                     let location = Location(index.load(Ordering::Acquire));
                     let mut out = Vec::new();
                     log.read(location, KEY, Access::Point, &mut out, &guard).unwrap();
@@ -100,7 +101,6 @@ fn explore_b16_a_segment_is_not_reused_under_a_reader() {
                 log.free(&empty);
                 // Others take what is free.
                 for _ in 0..2 {
-                    crossbeam_epoch::pin().flush();
                     let other = put(&log, &[b'0' + round], large);
                     log.sub_live(other);
                 }

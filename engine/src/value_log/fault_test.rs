@@ -11,6 +11,7 @@ use crate::error::ErrorKind;
 use crate::io::testing::{CrashDisk, Fault, FaultDisk, Operation, PowerCut, SeededRandom};
 use crate::io::{Disk, OsDisk};
 use crate::options::Options;
+use crate::sync::epoch;
 use crate::types::Value;
 
 #[test]
@@ -124,7 +125,7 @@ fn damage_in_a_cold_record_is_an_error_that_names_the_place() {
     file[location.offset() as usize + 1000] ^= 1;
     std::fs::write(bench.path(0), file).unwrap();
     let log = open(&bench.disk, &bases);
-    let guard = crossbeam_epoch::pin();
+    let guard = epoch::pin();
     let error = log.read_full_verify(location, b"key", &guard).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Corrupt);
     assert!(error.message().contains("0.t2 at offset 4096"), "{error}");
@@ -149,7 +150,7 @@ fn a_cold_record_is_read_from_the_disk_and_verified() {
     };
     evict();
     let log = open(&bench.disk, &bases);
-    let guard = crossbeam_epoch::pin();
+    let guard = epoch::pin();
     if log.is_at_hand(stored[2].0, &guard) {
         println!("this file system does not evict: the test shows nothing");
         return;
@@ -186,7 +187,7 @@ fn after_an_eviction_only_what_is_read_often_comes_to_memory_and_damage_is_found
     };
     let read = |at| {
         let mut out = Vec::new();
-        let read = log.read(at, b"key", Access::Point, &mut out, &crossbeam_epoch::pin());
+        let read = log.read(at, b"key", Access::Point, &mut out, &epoch::pin());
         read.map(|_| assert!(out == value))
     };
     let stays = |at: &&Location| read(**at).map(|()| !log.is_cold_base(**at)).unwrap();

@@ -21,7 +21,7 @@
 //!   anybody reads or changes it. Only in a replay does the index point to what is not written yet: see
 //!   [`TailWriter`].
 //!
-//! Lock order: the tail's lock, then the list of freed segments or that of a segment's dead records. None is held during a wait,
+//! Lock order: the tail's lock, then that of the epochs or of a segment's dead records. None is held during a wait,
 //! except that a roll to a new segment makes it under the tail's lock.
 
 mod admission;
@@ -62,10 +62,10 @@ mod value_log_test;
 #[cfg(test)]
 mod write_back_test;
 
-use crate::sync::primitives::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use crate::sync::primitives::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use crate::sync::primitives::{Mutex, PlainMutex};
+use crate::sync::primitives::Mutex;
 
 pub(crate) use self::base::SegmentBase;
 pub use self::bus_error::EXIT_BUS_ERROR;
@@ -105,10 +105,6 @@ pub(crate) struct ValueLog {
     /// By number. Set once, when the file is mapped.
     segments: Box<[OnceLock<Box<Segment>>]>,
     tail: Mutex<Tail>,
-    /// Segments that no reader can hold any more, on their way to `Tail::free`.
-    freed: Arc<PlainMutex<Vec<u32>>>,
-    /// Segments given to `free` that have not reached `Tail::free`. Relaxed: a hint.
-    freeing: AtomicU32,
     /// Names of files that no sync of the folder covers. Set by whoever makes a file, before any
     /// mark can name it; both under the tail's lock or behind it.
     folder_changed: AtomicBool,

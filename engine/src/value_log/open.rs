@@ -84,8 +84,6 @@ impl ValueLog {
             mapping,
             segments: (0..count).map(|_| OnceLock::new()).collect(),
             tail: Mutex::new(Tail::default()),
-            freed: Arc::default(),
-            freeing: 0.into(),
             folder_changed: false.into(),
             full: false.into(),
             unsynced: Arc::new(Unsynced::new(Arc::clone(&disk))),

@@ -10,8 +10,6 @@ use std::ops::Range;
 
 use crate::sync::primitives::atomic::{AtomicU64, Ordering};
 
-use crossbeam_epoch::Guard;
-
 use super::ValueLog;
 use super::location::Location;
 use super::read_policy::{Access, ReadPath, decide, is_large};
@@ -23,6 +21,7 @@ use crate::compression::{Packed, plain};
 use crate::error::{Error, Result};
 use crate::io::File;
 use crate::options::ReadPolicy;
+use crate::sync::epoch::Guard;
 use crate::types::Value;
 
 /// So much of a record is fetched before it is read: the processor sees by itself that the rest follows.

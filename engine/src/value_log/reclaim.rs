@@ -7,12 +7,12 @@
 use crate::sync::primitives::atomic::Ordering;
 use std::collections::HashSet;
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::ValueLog;
 use super::location::Location;
 use super::segment::{FIRST_RECORD, Segment, path_of};
 use super::tail::Tail;
+use crate::sync::epoch::Grace;
 
 /// How much of a segment is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -201,7 +201,7 @@ impl ValueLog {
         while trimmed < most {
             let mapped = {
                 let mut tail = self.tail.lock();
-                self.collect_freed(&mut tail);
+                tail.collect_freed();
                 if tail.free.len() + tail.files.len() <= keep {
                     return trimmed;
                 }
@@ -235,10 +235,7 @@ impl ValueLog {
 
     /// Bytes of disk that new records can take without asking the disk: free segments.
     pub(crate) fn free_bytes(&self) -> u64 {
-        let mut tail = self.tail.lock();
-        self.collect_freed(&mut tail);
-        let freeing = self.freeing.load(Ordering::Relaxed) as usize;
-        (tail.free.len() + tail.files.len() + freeing) as u64 * self.segment_bytes
+        self.tail.lock().spare_segments() * self.segment_bytes
     }
 
     /// Bytes given out for records since the open. Only grows.
@@ -258,38 +255,33 @@ impl ValueLog {
     }
 
     /// Gives segments up for reuse, once no reader can hold a location in them: readers keep a
-    /// `crossbeam_epoch` guard from the look-up to the end of the read. `segments` are from the
+    /// [guard](crate::sync::epoch::pin) from the look-up to the end of the read. `segments` are from the
     /// [`empty_segments`](Self::empty_segments) of a checkpoint that is committed now.
     pub(crate) fn free(&self, segments: &[u32]) {
-        let guard = crossbeam_epoch::pin();
+        let grace = Grace::begin();
+        // The first question goes to the kernel: not under the lock that writers need.
+        grace.is_over();
         for &number in segments {
             let Some(segment) = self.segment(number) else { continue };
-            {
-                let _tail = self.tail.lock();
-                debug_assert!(segment.is_empty(), "segment {number} is not empty");
-                if segment.free.swap(true, Ordering::Relaxed) {
-                    continue;
-                }
+            let mut tail = self.tail.lock();
+            debug_assert!(segment.is_empty(), "segment {number} is not empty");
+            if !segment.free.swap(true, Ordering::Relaxed) {
+                segment.dead.clear();
+                tail.freeing.push((number, grace));
             }
-            segment.dead.clear();
-            self.freeing.fetch_add(1, Ordering::Relaxed);
-            let freed = Arc::clone(&self.freed);
-            guard.defer(move || freed.lock().push(number));
         }
-        guard.flush();
+    }
+}
+
+impl Tail {
+    /// Moves what no reader can hold to the free list.
+    pub(super) fn collect_freed(&mut self) {
+        let freed = self.freeing.iter().take_while(|(_, grace)| grace.is_over()).count();
+        self.free.extend(self.freeing.drain(..freed).map(|(number, _)| number));
     }
 
-    /// Moves what no reader can hold to the free list.
-    pub(super) fn collect_freed(&self, tail: &mut Tail) {
-        if self.freeing.load(Ordering::Relaxed) == 0 {
-            return;
-        }
-        if tail.free.is_empty() && self.freed.lock().is_empty() {
-            // Nobody may have been pinned for long enough to run what is due.
-            crossbeam_epoch::pin().flush();
-        }
-        let mut freed = std::mem::take(&mut *self.freed.lock());
-        self.freeing.fetch_sub(freed.len() as u32, Ordering::Relaxed);
-        tail.free.append(&mut freed);
+    /// How many segments take records without new space of the disk, now or when their readers are gone.
+    pub(super) fn spare_segments(&self) -> u64 {
+        (self.free.len() + self.files.len() + self.freeing.len()) as u64
     }
 }

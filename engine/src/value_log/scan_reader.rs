@@ -183,6 +183,7 @@ impl ValueLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sync::epoch;
     use crate::sync::primitives::atomic::Ordering;
     use crate::value_log::Access;
     use crate::value_log::value_log_test::{Bench, fill_segment, make_base, open, put};
@@ -192,7 +193,7 @@ mod tests {
         log: &ValueLog,
         records: impl Iterator<Item = &'a (Location, Vec<u8>)>,
     ) -> (Vec<Vec<u8>>, usize) {
-        let (guard, mut reader) = (crossbeam_epoch::pin(), ScanReader::default());
+        let (guard, mut reader) = (epoch::pin(), ScanReader::default());
         let (mut values, mut windows) = (Vec::new(), 0);
         for (location, key) in records {
             let (mut value, before) = (Vec::new(), (reader.start, reader.bytes.len()));
@@ -249,7 +250,7 @@ mod tests {
         file[at] ^= 1;
         std::fs::write(bench.path(0), file).unwrap();
         log.all_cold.store(true, Ordering::Relaxed);
-        let (guard, mut reader) = (crossbeam_epoch::pin(), ScanReader::default());
+        let (guard, mut reader) = (epoch::pin(), ScanReader::default());
         for (number, (location, key)) in records.iter().enumerate() {
             let mut value = Vec::new();
             let read = log.read(*location, key, Access::Scan(&mut reader), &mut value, &guard);
@@ -268,7 +269,7 @@ mod tests {
         file[location.offset() as usize + 500] ^= 1;
         std::fs::write(bench.path(0), file).unwrap();
         let read = |is_fetched| {
-            let (guard, mut reader) = (crossbeam_epoch::pin(), ScanReader::default());
+            let (guard, mut reader) = (epoch::pin(), ScanReader::default());
             reader.expect_fetched(is_fetched);
             let access = Access::Scan(&mut reader);
             log.read(location, b"key", access, &mut Vec::new(), &guard).map(drop)

@@ -20,6 +20,7 @@ use super::segment::{FIRST_RECORD, Segment, path_of};
 use super::seqlock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::io::File;
+use crate::sync::epoch::Grace;
 use crate::types::Value;
 
 /// Most segments kept in mind for having room.
@@ -77,6 +78,8 @@ pub(super) struct Tail {
     pub(super) sources: HashSet<u32>,
     /// What a backup copies: not reported as empty meanwhile either.
     pub(super) held: HashSet<u32>,
+    /// Given up, oldest first: free when no reader can hold a location in them.
+    pub(super) freeing: Vec<(u32, Grace)>,
     /// Mapped, without content.
     pub(super) free: Vec<u32>,
     /// Mapped and without content, the file cut to nothing.
@@ -301,16 +304,14 @@ impl ValueLog {
     /// together may be many, and large.
     fn is_down_to_reserve(&self, tail: &Tail) -> bool {
         let reserve = self.reserve_bytes.load(Ordering::Relaxed);
-        let freeing = self.freeing.load(Ordering::Relaxed) as usize;
-        let in_segments =
-            (tail.free.len() + tail.files.len() + freeing) as u64 * self.segment_bytes;
+        let in_segments = tail.spare_segments() * self.segment_bytes;
         let lacking = (reserve + self.segment_bytes).saturating_sub(in_segments);
         reserve > 0 && lacking > 0 && self.disk.free_bytes().is_ok_and(|free| free < lacking)
     }
 
     /// An empty segment: a freed one, a file that was found, or a new one.
     pub(super) fn take_free(&self, tail: &mut Tail, purpose: Purpose) -> Result<u32> {
-        self.collect_freed(tail);
+        tail.collect_freed();
         if purpose != Purpose::Copies && self.is_down_to_reserve(tail) {
             let folder = self.disk.root().display();
             let what = format!("the disk of {folder} is down to its reserve; nothing was changed");

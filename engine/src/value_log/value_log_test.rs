@@ -11,6 +11,7 @@ use crate::error::ErrorKind;
 use crate::io::testing::SeededRandom;
 use crate::io::{Disk, OsDisk};
 use crate::options::{Compression, Options, ReadPolicy};
+use crate::sync::epoch;
 use crate::types::Value;
 
 const SEGMENT: u64 = 16 << 20;
@@ -49,7 +50,7 @@ fn put_packed(log: &ValueLog, key: &[u8], value: &[u8], by: Compression) -> Loca
 }
 
 pub(super) fn get(log: &ValueLog, location: Location, key: &[u8]) -> Vec<u8> {
-    let guard = crossbeam_epoch::pin();
+    let guard = epoch::pin();
     let mut out = b"old content".to_vec();
     log.read(location, key, Access::Point, &mut out, &guard).unwrap();
     let mut scanned = Vec::new();
@@ -92,7 +93,7 @@ pub(super) fn fill_segment(log: &ValueLog) -> Vec<Location> {
 pub(super) fn wait_for_free(log: &ValueLog) {
     let is_free = || {
         let mut tail = log.tail.lock();
-        log.collect_freed(&mut tail);
+        tail.collect_freed();
         !tail.free.is_empty()
     };
     let until = Instant::now() + Duration::from_secs(60);
@@ -123,7 +124,7 @@ fn every_size_reads_back_from_tail_and_base_by_every_policy() {
             }
             make_base(&log, &[]);
         }
-        let guard = crossbeam_epoch::pin();
+        let guard = epoch::pin();
         let mut out = Vec::new();
         let error = log.read(stored[3].0, b"key7", Access::Point, &mut out, &guard).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt);
@@ -162,7 +163,7 @@ fn packed_values_are_read_like_others_wherever_they_are() {
     log.all_cold.store(true, Ordering::Relaxed);
     check("on the disk");
     // In one go, so that windows are read.
-    let (guard, mut reader) = (crossbeam_epoch::pin(), crate::value_log::ScanReader::default());
+    let (guard, mut reader) = (epoch::pin(), crate::value_log::ScanReader::default());
     for (location, key, value) in &records {
         let mut out = Vec::new();
         log.read(*location, key, Access::Scan(&mut reader), &mut out, &guard).unwrap();
@@ -197,7 +198,7 @@ fn what_cannot_be_unpacked_is_damage() {
         let allocation = log.allocate(3, smaller.bytes.len()).unwrap();
         let value = Value::lasting(&[]).or_smaller(Some(&smaller));
         let location = log.write(allocation, b"key", value);
-        let guard = crossbeam_epoch::pin();
+        let guard = epoch::pin();
         for at in ["tail", "base"] {
             let read = log.read(location, b"key", Access::Point, &mut Vec::new(), &guard);
             assert_eq!(read.unwrap_err().kind(), ErrorKind::Corrupt, "{at}");
@@ -319,7 +320,7 @@ fn an_empty_segment_is_reused_when_no_reader_is_left() {
         log.sub_live(*location);
     }
     assert_eq!(log.empty_segments(), [0; 0]);
-    let guard = crossbeam_epoch::pin();
+    let guard = epoch::pin();
     log.sub_live(filled[0]);
     let empty = log.empty_segments();
     assert_eq!(empty, [0]);
@@ -398,7 +399,7 @@ fn readers_see_whole_values_while_writers_overwrite_and_bases_are_made() {
                 let mut random = SeededRandom(reader);
                 while !stop.load(Ordering::Relaxed) {
                     let key = random.below(KEYS as u64) as usize;
-                    let guard = crossbeam_epoch::pin();
+                    let guard = epoch::pin();
                     let location = Location(places[key].load(Ordering::Acquire));
                     log.read(location, &[key as u8], Access::Point, &mut out, &guard).unwrap();
                     assert!(out.iter().all(|byte| *byte == out[0]), "torn");
@@ -451,7 +452,7 @@ fn a_damaged_record_stays_an_error_once_it_is_in_memory() {
     file[at.offset() as usize + 500] ^= 1;
     std::fs::write(bench.path(0), file).unwrap();
     let read = |at, key: &[u8]| {
-        let guard = crossbeam_epoch::pin();
+        let guard = epoch::pin();
         log.read(at, key, Access::Point, &mut Vec::new(), &guard).map(drop)
     };
     for is_cold in [true, false, false] {

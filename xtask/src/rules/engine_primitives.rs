@@ -9,10 +9,16 @@ use crate::scan::{blank_comments_and_literals, inline_module_depth, line_of};
 use crate::tree::SourceFile;
 
 const ROOT: &str = "engine/src/";
-/// Files and folders with a reason of their own: the primitives themselves, disks (whose locks are
+/// Files and folders with a reason of their own: the primitives themselves, epochs and disks (whose locks are
 /// never held over a step of the engine), counters that order nothing, a signal handler.
-const EXEMPT: [&str; 5] =
-    ["sync/primitives.rs", "sync/explore", "io/", "stats.rs", "value_log/bus_error.rs"];
+const EXEMPT: [&str; 6] = [
+    "sync/primitives.rs",
+    "sync/epoch.rs",
+    "sync/explore",
+    "io/",
+    "stats.rs",
+    "value_log/bus_error.rs",
+];
 const FORBIDDEN: [&str; 10] = [
     "parking_lot",
     "std::sync::atomic",
