@@ -5,15 +5,19 @@
 
 use super::bundle::Bundle;
 use super::entry::Entry;
-use super::sorted_region::Block;
+use super::sorted_region::{Block, Vicinity};
 
 /// A look-up that has begun. Take the steps in their order.
 #[derive(Clone, Copy)]
 pub(crate) struct Approach<'a> {
     bundle: &'a Bundle,
     hash: u64,
-    /// The block that has the key, if it is in the sorted region.
+    /// Where the key is, if it is in the sorted region.
+    vicinity: Option<Vicinity>,
+    /// The same, more closely.
     block: Option<&'a Block>,
+    /// Which of its entries it may be.
+    candidates: u64,
 }
 
 impl<'a> Approach<'a> {
@@ -22,25 +26,29 @@ impl<'a> Approach<'a> {
     pub(crate) fn new(bundle: &'a Bundle, hash: u64) -> Self {
         bundle.recent().for_each(|region| region.expect(hash));
         bundle.sorted.expect(hash);
-        Self { bundle, hash, block: None }
+        Self { bundle, hash, vicinity: None, block: None, candidates: 0 }
     }
 
     /// Second step: finds where in the index the key is.
     #[inline]
-    pub(crate) fn find_block(&mut self, key: &[u8]) {
+    pub(crate) fn find_vicinity(&mut self, key: &[u8]) {
         self.bundle.recent().for_each(|region| region.expect_node(self.hash));
-        self.block = self.bundle.sorted.block_with(self.hash, key);
+        self.vicinity = self.bundle.sorted.vicinity_with(self.hash, key);
+    }
+
+    /// Third step: finds its block.
+    #[inline]
+    pub(crate) fn find_block(&mut self, key: &[u8]) {
+        self.block = self.vicinity.and_then(|vicinity| self.bundle.sorted.block_in(vicinity, key));
         if let Some(block) = self.block {
             block.prefetch_head();
         }
     }
 
-    /// Third step: finds where in its block the key is.
+    /// Fourth step: finds where in its block the key is.
     #[inline]
-    pub(crate) fn find_place(&self) {
-        if let Some(block) = self.block {
-            block.expect(self.hash);
-        }
+    pub(crate) fn find_place(&mut self) {
+        self.candidates = self.block.map_or(0, |block| block.candidates(self.hash));
     }
 
     /// Last step: the newest entry of the key, which may be a tombstone.
@@ -49,7 +57,7 @@ impl<'a> Approach<'a> {
         let recent = self.bundle.recent().find_map(|region| region.find_hashed(self.hash, key));
         match (recent, self.block) {
             (Some(cell), _) => Some(cell.load()),
-            (None, Some(block)) => block.find(self.hash, key).map(|index| block.entry(index)),
+            (None, Some(block)) => block.find(self.candidates, key).map(|index| block.entry(index)),
             (None, None) => None,
         }
     }
@@ -95,6 +103,7 @@ mod tests {
                 for number in 0..1100 {
                     let key = key(number);
                     let mut approach = Approach::new(&bundle, key_hash(&key));
+                    approach.find_vicinity(&key);
                     approach.find_block(&key);
                     approach.find_place();
                     let expected = bundle.lookup(&key).map(|found| found.cell.load());

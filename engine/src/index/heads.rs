@@ -2,8 +2,16 @@
 //!
 //! Invariants: the bytes are those behind what all the keys have in common; where they are equal
 //! they say nothing, and the caller compares in full.
+//!
+//! A search has two steps, so that it waits for memory once: the ends of the runs are few enough to stay in the
+//! processor's cache, and of all heads it then needs one run.
 
 use std::cmp::Ordering as Order;
+
+use crate::sync::prefetch;
+
+/// Heads in a run: as many as fill a cache line.
+const RUN: usize = 8;
 
 /// The decisive bytes of some ascending keys.
 #[derive(Clone, Default)]
@@ -11,6 +19,17 @@ pub(super) struct Heads {
     /// What all the keys begin with.
     prefix: Box<[u8]>,
     heads: Box<[u64]>,
+    /// The last head of each full run.
+    run_ends: Box<[u64]>,
+}
+
+/// A search after its first step.
+#[derive(Clone, Copy)]
+pub(super) enum Narrowed {
+    /// The prefix has decided.
+    To(Option<usize>),
+    /// The heads before `start` are less than the key's `head`, and those behind that run are not.
+    Run { start: usize, head: u64 },
 }
 
 impl Heads {
@@ -27,7 +46,9 @@ impl Heads {
             read(index, &mut key);
             head_of(&key[common..])
         });
-        Self { heads: heads.collect(), prefix }
+        let heads: Box<[u64]> = heads.collect();
+        let run_ends = heads.chunks_exact(RUN).map(|run| run[RUN - 1]).collect();
+        Self { prefix, heads, run_ends }
     }
 
     /// The last key that is not greater than `key`; `compare` says how the key of an index
@@ -38,12 +59,46 @@ impl Heads {
         key: &[u8],
         compare: impl Fn(usize) -> Order,
     ) -> Option<usize> {
+        self.finish(self.narrow(key), compare)
+    }
+
+    /// The first step of [that](Self::last_not_greater).
+    #[inline]
+    pub(super) fn narrow(&self, key: &[u8]) -> Narrowed {
         let Some(rest) = behind(&self.prefix, key) else {
-            // The prefix decides, the same way for all.
-            return if key < &*self.prefix { None } else { self.heads.len().checked_sub(1) };
+            let last = self.heads.len().checked_sub(1);
+            return Narrowed::To(last.filter(|_| key > &*self.prefix));
         };
         let head = head_of(rest);
-        let mut low = self.heads.partition_point(|&first| first < head);
+        Narrowed::Run { start: RUN * self.run_ends.partition_point(|&end| end < head), head }
+    }
+
+    /// Has the processor fetch what the second step needs, and what the caller will of `items`, one for each key.
+    #[inline]
+    pub(super) fn expect<T>(&self, narrowed: Narrowed, items: &[T]) {
+        if let Narrowed::Run { start, .. } = narrowed {
+            // One more than a run: it need not begin with a line, and the answer may be the key before it.
+            prefetch(self.heads.as_ptr().wrapping_add(start), (RUN + 1) * size_of::<u64>());
+            prefetch(
+                items.as_ptr().wrapping_add(start).wrapping_sub(1),
+                (RUN + 1) * size_of::<T>(),
+            );
+        }
+    }
+
+    /// The second step.
+    #[inline]
+    pub(super) fn finish(
+        &self,
+        narrowed: Narrowed,
+        compare: impl Fn(usize) -> Order,
+    ) -> Option<usize> {
+        let (start, head) = match narrowed {
+            Narrowed::To(answer) => return answer,
+            Narrowed::Run { start, head } => (start, head),
+        };
+        let run = &self.heads[start..self.heads.len().min(start + RUN)];
+        let mut low = start + run.partition_point(|&first| first < head);
         let mut high = self.heads.len();
         // Equal heads are few as a rule, and next to each other.
         if self.heads.get(low) != Some(&head) {
@@ -62,7 +117,10 @@ impl Heads {
 
     /// Memory in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.prefix.len() + size_of_val(&*self.heads)
+        size_of::<Self>()
+            + self.prefix.len()
+            + size_of_val(&*self.heads)
+            + size_of_val(&*self.run_ends)
     }
 }
 
@@ -153,7 +211,8 @@ mod tests {
     fn finds_the_last_that_is_not_greater() {
         let all = nasty_keys();
         let around = bounds(&all);
-        for keys in [&all[..0], &all[..1], &all[..], &all[1000..1300], &all[700..702]] {
+        let runs = (0..=2 * RUN + 1).map(|len| &all[700..700 + len]);
+        for keys in runs.chain([&all[..1], &all[..], &all[1000..1300]]) {
             let heads = Heads::new(keys.len(), |n, key| key.clone_from(&keys[n]));
             for bound in &around {
                 let expected = keys.partition_point(|key| key <= bound).checked_sub(1);

@@ -32,6 +32,16 @@ struct Sought<'a> {
     is_fetched: bool,
 }
 
+/// The look-ups that are under way, each with its key.
+fn approaches<'s, 'a>(
+    all: &'s mut [Sought<'a>],
+    keys: &'s [impl AsRef<[u8]>],
+) -> impl Iterator<Item = (&'s mut Approach<'a>, &'s [u8])> {
+    all.iter_mut()
+        .zip(keys)
+        .filter_map(|(sought, key)| Some((sought.approach.as_mut()?, key.as_ref())))
+}
+
 impl Core {
     /// Shows the durable value of each key to `show`, with its number, in any order.
     pub(crate) fn get_each<K: AsRef<[u8]>>(
@@ -83,16 +93,14 @@ impl Core {
                 .filter(|_| Store::check_key(key).is_ok())
                 .map(|shard| Approach::new(shard.view(&guard), sought.hash));
         }
-        for (sought, key) in all.iter_mut().zip(keys) {
-            if let Some(approach) = &mut sought.approach {
-                approach.find_block(key.as_ref());
-            }
-        }
-        all.iter().filter_map(|sought| sought.approach).for_each(|approach| approach.find_place());
+        approaches(all, keys).for_each(|(approach, key)| approach.find_vicinity(key));
+        approaches(all, keys).for_each(|(approach, key)| approach.find_block(key));
+        approaches(all, keys).for_each(|(approach, _)| approach.find_place());
         let mut fetch = Fetch::default();
         let (mut asked_bytes, mut records) = (0, SmallVec::<[Location; TOGETHER]>::new());
         for (sought, key) in all.iter_mut().zip(keys) {
-            sought.entry = sought.approach.and_then(|approach| approach.entry(key.as_ref()));
+            sought.entry =
+                sought.approach.as_ref().and_then(|approach| approach.entry(key.as_ref()));
             if let Some(Slot::Value(at)) = sought.entry.map(Entry::decode) {
                 if !reads || asked_bytes >= MOST_BYTES {
                     records.push(Location(at));

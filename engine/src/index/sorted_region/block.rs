@@ -177,20 +177,18 @@ impl Block {
         prefetch(self.0.as_ptr(), size_of::<Head>());
     }
 
-    /// A key with this hash is looked for soon, and the head is there: the processor may fetch the key and its entry.
+    /// The entries that may be of a key with this hash, a bit for each: seldom more than one. Has the processor fetch
+    /// the first one's key and payload. Each is in a line of its own, and together they come as fast as one.
     #[inline]
-    pub(crate) fn expect(&self, hash: u64) {
-        let index = self.marked(mark_of(hash)).trailing_zeros() as usize;
-        if index < self.count() {
-            self.prefetch_at(&self.keys(), index);
+    pub(crate) fn candidates(&self, hash: u64) -> u64 {
+        let candidates =
+            self.marked(mark_of(hash)) & u64::MAX >> (u64::BITS as usize - self.count());
+        if candidates != 0 {
+            let index = candidates.trailing_zeros() as usize;
+            self.keys().prefetch(index);
+            prefetch(self.0.as_ptr().wrapping_add(1).cast::<AtomicU64>().wrapping_add(index), 1);
         }
-    }
-
-    /// Has it fetch a key and its payload. Each is in a line of its own, and together they come as fast as one.
-    #[inline]
-    fn prefetch_at(&self, keys: &Keys<'_>, index: usize) {
-        keys.prefetch(index);
-        prefetch(self.0.as_ptr().wrapping_add(1).cast::<AtomicU64>().wrapping_add(index), 1);
+        candidates
     }
 
     /// The keys, to look at several of them.
@@ -223,17 +221,12 @@ impl Block {
         self.keys().compare(index, key)
     }
 
-    /// Where the key with this hash is. Seldom touches another key than the one looked for.
+    /// Which of its [`candidates`](Self::candidates) the key is.
     #[inline]
-    pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<usize> {
+    pub(crate) fn find(&self, mut candidates: u64, key: &[u8]) -> Option<usize> {
         let keys = self.keys();
-        let mut candidates = self.marked(mark_of(hash));
         while candidates != 0 {
             let index = candidates.trailing_zeros() as usize;
-            if index >= self.count() {
-                break;
-            }
-            self.prefetch_at(&keys, index);
             if keys.is(index, key) {
                 return Some(index);
             }

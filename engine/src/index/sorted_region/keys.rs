@@ -65,7 +65,11 @@ impl<'a> Keys<'a> {
     /// the ends say, for which one waits as long.
     #[inline]
     pub(super) fn prefetch(&self, index: usize) {
-        let at = self.suffixes.len() * index / self.ends.len().max(1);
+        let at = match self.each {
+            // A division takes as long as a good part of the look-up.
+            0 => self.suffixes.len() * index / self.ends.len().max(1),
+            each => each * index,
+        };
         prefetch(self.prefix.as_ptr(), 1);
         prefetch(self.suffixes.as_ptr().wrapping_add(at), 1);
     }

@@ -26,13 +26,20 @@ pub(crate) use cursor::SortedCursor;
 
 use super::cell::CellRef;
 use super::filter::Filter;
-use super::heads::Heads;
+use super::heads::{Heads, Narrowed};
 #[cfg(test)]
 use super::key_hash;
 use crate::types::KeyRange;
 
 /// Blocks that share a list of heads.
 const GROUP_BLOCKS: usize = 128;
+
+/// The few blocks of which one is for a key.
+#[derive(Clone, Copy)]
+pub(super) struct Vicinity {
+    group: usize,
+    narrowed: Narrowed,
+}
 
 /// A sorted region.
 pub(crate) struct SortedRegion {
@@ -90,20 +97,26 @@ impl SortedRegion {
     /// The cell of a key whose hash is known.
     #[inline]
     pub(crate) fn find_hashed(&self, hash: u64, key: &[u8]) -> Option<CellRef<'_>> {
-        let block = self.block_with(hash, key)?;
+        let block = self.block_in(self.vicinity_with(hash, key)?, key)?;
         // All of it, though little is needed: else key and entry are waited for after the head.
         block.prefetch();
-        let index = block.find(hash, key)?;
+        let index = block.find(block.candidates(hash), key)?;
         Some(block.cell(index, &self.tombstones))
+    }
+
+    /// Where a key is, if it is here at all. The processor begins to fetch what [`block_in`](Self::block_in) needs.
+    #[inline]
+    pub(super) fn vicinity_with(&self, hash: u64, key: &[u8]) -> Option<Vicinity> {
+        if self.filter.as_ref().is_some_and(|filter| !filter.may_contain(hash)) {
+            return None;
+        }
+        self.vicinity_of(key)
     }
 
     /// The block that has a key, if one has.
     #[inline]
-    pub(super) fn block_with(&self, hash: u64, key: &[u8]) -> Option<&Block> {
-        if self.filter.as_ref().is_some_and(|filter| !filter.may_contain(hash)) {
-            return None;
-        }
-        Some(&self.blocks[self.block_of(key)?])
+    pub(super) fn block_in(&self, vicinity: Vicinity, key: &[u8]) -> Option<&Block> {
+        Some(&self.blocks[self.number_in(vicinity, key)?])
     }
 
     /// A key with this hash is looked for soon: the processor may fetch where that begins.
@@ -117,11 +130,23 @@ impl SortedRegion {
     /// The last block whose first key is not greater than `key`.
     #[inline]
     fn block_of(&self, key: &[u8]) -> Option<usize> {
-        let first_of = |block: usize| self.blocks[block].compare(0, key);
-        let group = self.top.last_not_greater(key, |group| first_of(group * GROUP_BLOCKS))?;
+        self.number_in(self.vicinity_of(key)?, key)
+    }
+
+    #[inline]
+    fn vicinity_of(&self, key: &[u8]) -> Option<Vicinity> {
+        let first_of = |group: usize| self.blocks[group * GROUP_BLOCKS].compare(0, key);
+        let group = self.top.last_not_greater(key, first_of)?;
+        let narrowed = self.groups[group].narrow(key);
+        self.groups[group].expect(narrowed, &self.blocks[group * GROUP_BLOCKS..]);
+        Some(Vicinity { group, narrowed })
+    }
+
+    #[inline]
+    fn number_in(&self, Vicinity { group, narrowed }: Vicinity, key: &[u8]) -> Option<usize> {
         let start = group * GROUP_BLOCKS;
-        let block = self.groups[group].last_not_greater(key, |at| first_of(start + at))?;
-        Some(start + block)
+        let first_of = |at: usize| self.blocks[start + at].compare(0, key);
+        Some(start + self.groups[group].finish(narrowed, first_of)?)
     }
 
     /// Block and index of the first key that is not less than `key`; the index may be the block's
