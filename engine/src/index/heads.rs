@@ -63,7 +63,7 @@ impl Heads {
     }
 
     /// The first step of [that](Self::last_not_greater).
-    #[inline]
+    #[inline(always)]
     pub(super) fn narrow(&self, key: &[u8]) -> Narrowed {
         let Some(rest) = behind(&self.prefix, key) else {
             let last = self.heads.len().checked_sub(1);
@@ -87,7 +87,7 @@ impl Heads {
     }
 
     /// The second step.
-    #[inline]
+    #[inline(always)]
     pub(super) fn finish(
         &self,
         narrowed: Narrowed,

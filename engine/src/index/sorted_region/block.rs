@@ -179,7 +179,7 @@ impl Block {
 
     /// The entries that may be of a key with this hash, a bit for each: seldom more than one. Has the processor fetch
     /// the first one's key and payload. Each is in a line of its own, and together they come as fast as one.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn candidates(&self, hash: u64) -> u64 {
         let candidates =
             self.marked(mark_of(hash)) & u64::MAX >> (u64::BITS as usize - self.count());
@@ -222,7 +222,7 @@ impl Block {
     }
 
     /// Which of its [`candidates`](Self::candidates) the key is.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(&self, mut candidates: u64, key: &[u8]) -> Option<usize> {
         let keys = self.keys();
         while candidates != 0 {

@@ -2,7 +2,7 @@
 //!
 //! A key is looked for by binary search over the first keys of the blocks, in two levels and mostly
 //! by 8 bytes of each ([`Heads`]), then inside one block by a byte of its hash. Nothing allocates
-//! or locks.
+//! or locks. The steps of that are always inlined: as calls they would hand each other their results through memory.
 //!
 //! Invariants: keys ascend strictly, within and over blocks; the region never gains or loses a key
 //! and is replaced as a whole; entries change through cells, tombstones stay until a merge. The
@@ -105,7 +105,7 @@ impl SortedRegion {
     }
 
     /// Where a key is, if it is here at all. The processor begins to fetch what [`block_in`](Self::block_in) needs.
-    #[inline]
+    #[inline(always)]
     pub(super) fn vicinity_with(&self, hash: u64, key: &[u8]) -> Option<Vicinity> {
         if self.filter.as_ref().is_some_and(|filter| !filter.may_contain(hash)) {
             return None;
@@ -114,7 +114,7 @@ impl SortedRegion {
     }
 
     /// The block that has a key, if one has.
-    #[inline]
+    #[inline(always)]
     pub(super) fn block_in(&self, vicinity: Vicinity, key: &[u8]) -> Option<&Block> {
         Some(&self.blocks[self.number_in(vicinity, key)?])
     }
@@ -133,7 +133,7 @@ impl SortedRegion {
         self.number_in(self.vicinity_of(key)?, key)
     }
 
-    #[inline]
+    #[inline(always)]
     fn vicinity_of(&self, key: &[u8]) -> Option<Vicinity> {
         let first_of = |group: usize| self.blocks[group * GROUP_BLOCKS].compare(0, key);
         let group = self.top.last_not_greater(key, first_of)?;
@@ -142,7 +142,7 @@ impl SortedRegion {
         Some(Vicinity { group, narrowed })
     }
 
-    #[inline]
+    #[inline(always)]
     fn number_in(&self, Vicinity { group, narrowed }: Vicinity, key: &[u8]) -> Option<usize> {
         let start = group * GROUP_BLOCKS;
         let first_of = |at: usize| self.blocks[start + at].compare(0, key);
