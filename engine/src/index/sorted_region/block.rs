@@ -177,7 +177,7 @@ impl Block {
         prefetch(self.0.as_ptr(), size_of::<Head>());
     }
 
-    /// The entries that may be of a key with this hash, a bit for each: seldom more than one. Has the processor fetch
+    /// The entries that may be of a key with this hash, a bit for each: mostly one at most. Has the processor fetch
     /// the first one's key and payload. Each is in a line of its own, and together they come as fast as one.
     #[inline(always)]
     pub(crate) fn candidates(&self, hash: u64) -> u64 {

@@ -34,7 +34,7 @@ use crate::types::KeyRange;
 /// Blocks that share a list of heads.
 const GROUP_BLOCKS: usize = 128;
 
-/// The few blocks of which one is for a key.
+/// Where the search for a key's block goes on: among a few, unless many heads are equal.
 #[derive(Clone, Copy)]
 pub(super) struct Vicinity {
     group: usize,

@@ -2,7 +2,7 @@
 
 use crate::types::KeyRange;
 
-use super::{BLOCK_ENTRIES, BLOCK_SUFFIX_BYTES, Block, SortedBuilder, SortedRegion};
+use super::{BLOCK_ENTRIES, BLOCK_SUFFIX_BYTES, Block, GROUP_BLOCKS, SortedBuilder, SortedRegion};
 use crate::index::entry::Entry;
 use crate::index::test_keys::{bounds, check_cursor, nasty_keys};
 
@@ -44,6 +44,24 @@ fn small_and_empty_regions() {
         check(&region, &present, &bounds(&keys));
         let blocks = region.blocks();
         assert_eq!(blocks.len(), (count as usize).div_ceil(BLOCK_ENTRIES));
+    }
+}
+
+#[test]
+fn keys_are_found_over_groups_and_behind_equal_heads() {
+    let group = (GROUP_BLOCKS * BLOCK_ENTRIES) as u64;
+    // The first key leaves the others no common prefix: the longer ones have all the same head.
+    for (start, count) in
+        [("k", group - 1), ("k", group), ("k", 9 * group), ("bbbbbbbb", 2 * group)]
+    {
+        let others = (0..count).map(|n| format!("{start}{:06}", 2 * n).into_bytes());
+        let present: Vec<_> = [b"a".to_vec()].into_iter().chain(others).zip(0..).collect();
+        let region = build(&present, false);
+        for n in 0..2 * count + 2 {
+            let found = region.find(format!("{start}{n:06}").as_bytes()).map(|cell| cell.load());
+            let expected = (n % 2 == 0 && n < 2 * count).then(|| Entry::value(n / 2 + 1));
+            assert_eq!(found, expected, "{start}{n:06} among {count}");
+        }
     }
 }
 
