@@ -1,21 +1,22 @@
 //! [`ChannelPool`]: connections to nodes, by address.
 //!
 //! Owns the connections. Invariants: an address is resolved anew for every new connection; a
-//! connection that failed is not handed out again; who waits for a connection that cannot be made
+//! connection that failed or ended is not handed out again; who waits for a connection that cannot be made
 //! learns so together with the others; nodes that nobody has asked for lately are forgotten; watches, which stay,
 //! and scans, which may not be read, leave room on their connection for the calls that are on it.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tonic::transport::Endpoint;
-use vmemkv_proto::ErrorKind;
-use vmemkv_proto::limits::HTTP2_FRAME_BYTES;
-use vmemkv_secure::{Channel, Wire};
+use vmemkv_proto::limits::{ANSWER_WINDOW_BYTES, HTTP2_FRAME_BYTES};
+use vmemkv_proto::{ErrorKind, peer};
+use vmemkv_secure::{Channel, LinkSettings, Wire};
 use vmemkv_trace::Call;
 
 use crate::config::Config;
@@ -57,6 +58,8 @@ struct Node {
     slots: Vec<Slot>,
     next: AtomicUsize,
     last_used: Mutex<Instant>,
+    /// See [`ChannelPool::lasting`].
+    lasting: OnceLock<Channel>,
 }
 
 /// A place for one connection.
@@ -64,7 +67,7 @@ struct Node {
 struct Slot {
     state: Mutex<SlotState>,
     /// Held while a connection is made.
-    connecting: tokio::sync::Mutex<()>,
+    connecting: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -113,7 +116,7 @@ impl ChannelPool {
         let (channel, generation) = match node.slots[slot].current() {
             Ok(current) => current,
             Err(seen) => {
-                let connecting = self.connect(&node, &node.slots[slot], seen);
+                let connecting = self.connect(&node, slot, seen);
                 let connected = deadline.read("connect", connecting).await;
                 connected.map_err(|error| error.context(address))?
             }
@@ -133,16 +136,17 @@ impl ChannelPool {
             slots: (0..self.shared.connections_per_node).map(|_| Slot::default()).collect(),
             next: AtomicUsize::new(0),
             last_used: Mutex::new(now),
+            lasting: OnceLock::new(),
         });
         nodes.insert(address.to_owned(), Arc::clone(&node));
         node
     }
 
     /// Makes a connection, or waits for the one who does; `seen` is the generation that had none.
-    async fn connect(&self, node: &Node, slot: &Slot, seen: u64) -> Result<(Channel, u64)> {
-        let _alone = slot.connecting.lock().await;
+    async fn connect(&self, node: &Arc<Node>, slot: usize, seen: u64) -> Result<(Channel, u64)> {
+        let alone = Arc::clone(&node.slots[slot].connecting).lock_owned().await;
         {
-            let state = slot.state.lock();
+            let state = node.slots[slot].state.lock();
             match (&state.channel, &state.failure) {
                 (Some(channel), _) => return Ok((channel.clone(), state.generation)),
                 // Somebody has tried since.
@@ -150,8 +154,55 @@ impl ChannelPool {
                 _ => {}
             }
         }
-        let made = self.dial(&node.address).await;
-        let mut state = slot.state.lock();
+        // No caller's own task: of many with little time each would begin a connection, and none see it made.
+        let (pool, node) = (self.clone(), Arc::clone(node));
+        let made = tokio::spawn(async move {
+            let _alone = alone;
+            node.slots[slot].keep(pool.dial(&node.address).await)
+        });
+        made.await.map_err(|error| Error::refused(ErrorKind::Cancelled, error.to_string()))?
+    }
+
+    async fn dial(&self, address: &str) -> Result<Channel> {
+        let origin = format!("http://{address}").parse().map_err(invalid("address"))?;
+        let user_agent = self.shared.user_agent.parse().map_err(invalid("user_agent"))?;
+        let mut http2 = http2::Builder::new(TokioExecutor::new());
+        http2
+            .timer(TokioTimer::new())
+            .keep_alive_interval(KEEPALIVE)
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+            .keep_alive_while_idle(true)
+            .max_frame_size(HTTP2_FRAME_BYTES)
+            .initial_stream_window_size(ANSWER_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        let link = self.shared.wire.link(LinkSettings { origin, user_agent, http2 });
+        let reason = match tokio::time::timeout(CONNECT_TIMEOUT, link).await {
+            Ok(Ok(channel)) => return Ok(channel),
+            Ok(Err(error)) => chain(&*error),
+            Err(_) => "no answer".to_owned(),
+        };
+        Err(Error::refused(ErrorKind::Unavailable, format!("cannot connect: {reason}")))
+    }
+
+    /// A channel to the node of `connection` that connects whenever it has to: for stubs that users keep.
+    pub(crate) fn lasting(&self, connection: &Connection) -> Result<Channel> {
+        let Node { address, lasting, .. } = &*connection.node;
+        let endpoint = peer::endpoint(address)
+            .map_err(invalid("address"))?
+            .user_agent(self.shared.user_agent.clone())
+            .map_err(invalid("user_agent"))?
+            .keep_alive_while_idle(true)
+            .max_frame_size(HTTP2_FRAME_BYTES)
+            .initial_stream_window_size(ANSWER_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        Ok(lasting.get_or_init(|| self.shared.wire.connect_lazy(&endpoint)).clone())
+    }
+}
+
+impl Slot {
+    /// Notes how an attempt has ended; the connection with its generation.
+    fn keep(&self, made: Result<Channel>) -> Result<(Channel, u64)> {
+        let mut state = self.state.lock();
         state.generation += 1;
         match made {
             Ok(channel) => {
@@ -168,37 +219,10 @@ impl ChannelPool {
         }
     }
 
-    async fn dial(&self, address: &str) -> Result<Channel> {
-        let bad = |error: tonic::transport::Error| {
-            Error::refused(ErrorKind::InvalidArgument, format!("address: {}", chain(&error)))
-        };
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .and_then(|endpoint| endpoint.user_agent(self.shared.user_agent.clone()))
-            .map_err(bad)?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            .keep_alive_while_idle(true)
-            .max_frame_size(HTTP2_FRAME_BYTES)
-            .initial_stream_window_size(vmemkv_proto::limits::ANSWER_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        // The connect timeout covers the connection alone, not what may hang before it.
-        match tokio::time::timeout(CONNECT_TIMEOUT, self.shared.wire.connect(&endpoint)).await {
-            Ok(Ok(channel)) => Ok(channel),
-            Ok(Err(error)) => {
-                let message = format!("cannot connect: {}", chain(&error));
-                Err(Error::refused(ErrorKind::Unavailable, message))
-            }
-            Err(_) => Err(Error::refused(ErrorKind::Unavailable, "cannot connect: no answer")),
-        }
-    }
-}
-
-impl Slot {
     /// The connection, or the generation that has none.
     fn current(&self) -> Result<(Channel, u64), u64> {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.channel.take_if(|channel| channel.has_ended());
         state.channel.clone().map(|channel| (channel, state.generation)).ok_or(state.generation)
     }
 }
@@ -273,6 +297,11 @@ impl Drop for OpenScan {
             state.scans = state.scans.saturating_sub(1);
         }
     }
+}
+
+/// Refuses a setting.
+fn invalid<E: std::error::Error>(setting: &str) -> impl FnOnce(E) -> Error {
+    move |error| Error::refused(ErrorKind::InvalidArgument, format!("{setting}: {}", chain(&error)))
 }
 
 /// An error with all its causes; the transport's own text says little.

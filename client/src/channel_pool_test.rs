@@ -1,8 +1,14 @@
 //! Who shares a connection with whom.
 
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
+use vmemkv_proto::v1::{self, kv_client::KvClient};
 
 use super::*;
+use crate::dispatch::Failure;
+
+/// A server's first frame.
+const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 
 #[tokio::test]
 async fn scans_that_nobody_reads_leave_room_for_calls() {
@@ -10,7 +16,8 @@ async fn scans_that_nobody_reads_leave_room_for_calls() {
     let address = port.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         let mut connections = Vec::new();
-        while let Ok((connection, _)) = port.accept().await {
+        while let Ok((mut connection, _)) = port.accept().await {
+            connection.write_all(&SETTINGS).await.unwrap();
             connections.push(connection);
         }
     });
@@ -29,4 +36,40 @@ async fn scans_that_nobody_reads_leave_room_for_calls() {
     // Of another connection.
     drop(open);
     assert_eq!(second.node.slots[0].state.lock().scans, 0);
+}
+
+#[tokio::test]
+async fn callers_with_little_time_share_one_attempt() {
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = port.local_addr().unwrap().to_string();
+    let pool = ChannelPool::new(&Config { connections_per_node: 1, ..Config::default() });
+    for _ in 0..3 {
+        pool.get(&address, Deadline::within(Duration::from_millis(10))).await.unwrap_err();
+    }
+    let (mut first, _) = port.accept().await.unwrap();
+    first.write_all(&SETTINGS).await.unwrap();
+    pool.get(&address, Deadline::within(CONNECT_TIMEOUT)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_call_on_a_connection_that_has_ended_may_be_made_again_on_another() {
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = port.local_addr().unwrap().to_string();
+    let pool = ChannelPool::new(&Config { connections_per_node: 1, ..Config::default() });
+    let accept = async || {
+        let (mut far, _) = port.accept().await.unwrap();
+        far.write_all(&SETTINGS).await.unwrap();
+        far
+    };
+    let (old, far) = tokio::join!(pool.get(&address, Deadline::none()), accept());
+    let old = old.unwrap();
+    drop(far);
+    while !old.channel.has_ended() {
+        tokio::task::yield_now().await;
+    }
+    let status = KvClient::new(old.channel()).put(v1::PutRequest::default()).await.unwrap_err();
+    let failure = Failure::of_status(&status, true);
+    assert!(failure.may_retry(true) && !failure.error().is_unknown(), "{failure:?}");
+    let (new, _far) = tokio::join!(pool.get(&address, Deadline::none()), accept());
+    assert_eq!(new.unwrap().generation, old.generation + 1);
 }

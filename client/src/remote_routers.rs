@@ -52,16 +52,20 @@ impl RemoteRouters {
         Ok(Self { addresses, current: AtomicUsize::new(0), pool, user_deadline })
     }
 
-    /// A connection to a router that can be reached.
+    /// A channel to a router that can be reached, which outlasts its connections.
     pub(crate) async fn channel(&self, deadline: Deadline) -> Result<Channel> {
-        self.each(deadline, |connection, _| async move { Ok(connection.channel()) }).await
+        self.pool.lasting(&self.connection(deadline).await?)
+    }
+
+    async fn connection(&self, deadline: Deadline) -> Result<Connection> {
+        self.each(deadline, |connection, _| async move { Ok(connection) }).await
     }
 
     /// Waits until a router can be reached.
     pub(crate) async fn reach(&self, deadline: Deadline, jitter: Jitter) -> Result<()> {
         let mut retry = Retry::new(jitter);
         loop {
-            let Err(error) = self.channel(deadline).await else { return Ok(()) };
+            let Err(error) = self.connection(deadline).await else { return Ok(()) };
             if error.kind() != ErrorKind::Unavailable {
                 return Err(error);
             }

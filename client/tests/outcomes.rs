@@ -127,10 +127,11 @@ async fn deadlines_are_kept_and_told() {
     let error = short.put("k", "1").await.unwrap_err();
     assert_eq!((error.kind(), error.is_unknown()), (ErrorKind::DeadlineExceeded, true));
     assert!(began.elapsed() < Duration::from_secs(2));
-    for _ in 0..50 {
-        fake.fault("put", Fault::Refuse(ApiError::unavailable("no lease", 20).to_status()));
+    // Time for two attempts, and for the second one to be answered on a busy machine.
+    for _ in 0..2 {
+        fake.fault("put", Fault::Refuse(ApiError::unavailable("no lease", 1500).to_status()));
     }
-    let error = short.put("k", "1").await.unwrap_err();
+    let error = client.with_deadline(Duration::from_secs(3)).put("k", "1").await.unwrap_err();
     assert_eq!((error.kind(), error.is_unknown()), (ErrorKind::Unavailable, false));
     assert_eq!(error.message(), "no lease");
     let options = PutOptions::new().deadline(Duration::ZERO);
@@ -158,7 +159,7 @@ async fn a_server_that_is_gone_is_no_refusal() {
 
 #[tokio::test]
 async fn a_write_that_no_server_has_begun_is_sent_again() {
-    for farewell in [Farewell::RefusedStream, Farewell::GoAway] {
+    for farewell in [Farewell::RefusedStream, Farewell::GoAway, Farewell::Reset] {
         let (mut fake, client) = one().await;
         fake.shut_once(1, farewell).await;
         client.put("k", "1").await.unwrap_or_else(|error| panic!("{farewell:?}: {error}"));

@@ -26,6 +26,7 @@ mod http;
 mod judge;
 #[cfg(feature = "tokens")]
 mod judged_kv;
+mod link;
 #[cfg(feature = "tokens")]
 mod pace;
 #[cfg(feature = "tokens")]
@@ -64,6 +65,7 @@ pub use http::HttpListener;
 pub use judge::{Judge, Judged};
 #[cfg(feature = "tokens")]
 pub use judged_kv::JudgedKv;
+pub use link::{LinkSettings, NotSent};
 #[cfg(feature = "tokens")]
 pub use pace::{Pace, Turn};
 #[cfg(feature = "tokens")]

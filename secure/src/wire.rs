@@ -5,15 +5,18 @@
 use std::fmt;
 use std::sync::Arc;
 
+use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::net::TcpStream;
 use tonic::Status;
 use tonic::transport::Endpoint;
+use tower::{BoxError, ServiceExt as _};
 use vmemkv_proto::peer;
 
 use crate::channel::Channel;
 use crate::connection::Connection;
 use crate::connector::Connector;
 use crate::files::{TlsError, TlsFiles};
+use crate::link::{Link, LinkSettings};
 use crate::places;
 use crate::settings::TlsSettings;
 use crate::tls::{Asks, Tls};
@@ -106,6 +109,24 @@ impl Wire {
             None => endpoint.connect().await,
         };
         channel.map(|channel| Channel::new(channel, self.token.clone()))
+    }
+
+    /// A channel of one connection, which its server has accepted: one that stops leaves no write on it in doubt. It does
+    /// not connect again; see [`Channel::has_ended`].
+    ///
+    /// Waits as long as the server says nothing. An error means that no call was sent.
+    pub async fn link(&self, settings: LinkSettings) -> Result<Channel, BoxError> {
+        let origin = settings.origin.clone();
+        let link = if let Some(tls) = &self.tls {
+            let stream = Connector(Arc::clone(tls)).oneshot(origin).await?;
+            Link::over(stream.into_inner(), settings).await?
+        } else {
+            let mut tcp = HttpConnector::new();
+            tcp.set_nodelay(true);
+            tcp.set_connect_timeout(Some(peer::CONNECT_TIMEOUT));
+            Link::over(tcp.oneshot(origin).await?.into_inner(), settings).await?
+        };
+        Ok(Channel::of_link(link, self.token.clone()))
     }
 }
 

@@ -1,7 +1,8 @@
-//! A server is killed and started again: what is lost meanwhile, and for how long.
+//! A server is killed or stopped, and started again: what is lost meanwhile, and for how long.
 //!
 //! Invariants under test: the shards of the other server are served without a failed request all the
-//! while; its own ones are served again soon after its start, with all that was acknowledged.
+//! while; its own ones are served again soon after its start, with all that was acknowledged. One that is stopped
+//! fails no write, not even one without a request id.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use vmemkv_client::Client;
+use vmemkv_proto::v1::PutRequest;
+use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_tests::{Pair, turn};
 
 const VMEMKV: &str = env!("CARGO_BIN_EXE_vmemkv-under-test");
@@ -18,6 +21,10 @@ const KEYS: usize = 10_000;
 const TASKS: usize = 64;
 /// From the start of the process to an answer for one of its keys.
 const MOST_TIME: Duration = Duration::from_secs(5);
+/// How long a call, or the end of a process, may take on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How often a server is stopped under writes.
+const STOPS: usize = 20;
 
 /// Does something for each number of a key, by many tasks.
 async fn for_each<Done>(work: impl Fn(usize) -> Done + Clone + Send + Sync + 'static) -> Result<()>
@@ -102,4 +109,43 @@ async fn a_killed_server_takes_only_its_own_shards_and_serves_them_again_soon() 
     ensure!(took <= MOST_TIME, "served again after {took:?}");
     ensure!(reads > 0);
     for_each(move |number| check(client.clone(), number)).await
+}
+
+/// Writes one key through a router, as a client in any language does, until it is told to stop; how often.
+async fn write_plainly(router: String, key: String, stop: Arc<AtomicBool>) -> Result<u64> {
+    let mut kv = KvClient::connect(format!("http://{router}")).await?;
+    let mut writes = 0;
+    while !stop.load(Ordering::Relaxed) {
+        let put = PutRequest { key: key.clone().into(), ..PutRequest::default() };
+        let mut request = tonic::Request::new(put);
+        request.set_timeout(PATIENCE);
+        kv.put(request).await.with_context(|| format!("write {writes} of {key}"))?;
+        writes += 1;
+    }
+    Ok(writes)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_stops_leaves_no_write_in_doubt() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    // Connections begin and end all the time, so some do when it stops.
+    let young = [("VMEMKV_SERVER__LIMITS__CONNECTION_AGE_MS", "2")];
+    let mut pair = Pair::start(VMEMKV, folder.path(), &[], [&young, &[]])?;
+    for round in 0..STOPS {
+        let stop = Arc::new(AtomicBool::new(false));
+        let writer = |key| write_plainly(pair.address().into(), format!("{key}"), stop.clone());
+        let writers: Vec<_> = (0..8).map(writer).map(tokio::spawn).collect();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::task::block_in_place(|| {
+            pair.servers[0].signal(libc::SIGTERM);
+            pair.servers[0].ended(PATIENCE)?;
+            stop.store(true, Ordering::Relaxed);
+            pair.restart_server_with(0, &young)
+        })?;
+        for writer in writers {
+            writer.await?.with_context(|| format!("round {round}"))?;
+        }
+    }
+    Ok(())
 }

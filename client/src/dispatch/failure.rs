@@ -6,8 +6,9 @@
 use std::error::Error as _;
 use std::time::Duration;
 
-use tonic::{ConnectError, Status, TimeoutExpired};
-use vmemkv_proto::{ApiError, ErrorKind, v1};
+use tonic::Status;
+use vmemkv_proto::{ApiError, ErrorKind, peer, v1};
+use vmemkv_secure::NotSent;
 
 use crate::error::{Error, Outcome};
 use crate::retry::Cause;
@@ -35,11 +36,8 @@ impl Failure {
             return Self { error: error.with_request_id(id), cause };
         }
         // Not what the server said, but what became of the connection.
-        if causes(status).any(<dyn std::error::Error>::is::<TimeoutExpired>) {
-            api.kind = ErrorKind::DeadlineExceeded;
-            return Self::of_answer(api, write);
-        }
         api.kind = ErrorKind::Unavailable;
+        api.message = peer::told(status);
         if causes(status).any(never_begun) {
             return Self::not_sent(Error::new(api, Outcome::NotApplied));
         }
@@ -168,18 +166,15 @@ fn causes(status: &Status) -> impl Iterator<Item = &(dyn std::error::Error + 'st
     })
 }
 
-/// Whether no server has begun the request: there was no connection; or it closed while the request waited
-/// to be sent; or the server refused to look at it, as one does that shuts down (RFC 9113, 8.7).
+/// Whether no server has begun the request: the connection closed while the request waited to be sent;
+/// or the server refused to look at it, as one does that shuts down (RFC 9113, 8.7).
 fn never_begun(cause: &(dyn std::error::Error + 'static)) -> bool {
-    if let Some(error) = cause.downcast_ref::<hyper::Error>() {
-        return error.is_canceled();
-    }
     if let Some(error) = cause.downcast_ref::<h2::Error>() {
         // A GOAWAY fails only the requests that came after the last one that it vouches for.
         let refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
         return error.is_remote() && (refused || error.is_go_away());
     }
-    cause.is::<ConnectError>()
+    cause.is::<NotSent>()
 }
 
 #[cfg(test)]
@@ -219,8 +214,6 @@ mod tests {
         assert_eq!(outcome(&failure), (false, Outcome::Unknown));
         assert!(failure.is_broken());
         assert!(Failure::of_status(&broken, false).may_retry(false));
-        let refused = Status::from_error(Box::new(ConnectError("refused".into())));
-        assert_eq!(outcome(&Failure::of_status(&refused, true)), (true, Outcome::NotApplied));
     }
 
     /// A put that goes with others is under way when the token of their stream is taken away.
@@ -233,20 +226,6 @@ mod tests {
         let unknown = unknown.to_status();
         assert_eq!(outcome(&Failure::of_status(&unknown, true)), (false, Outcome::NotApplied));
         assert!(!Failure::of_status(&unknown, false).may_retry(false));
-    }
-
-    #[tokio::test]
-    async fn a_request_that_was_still_to_be_sent_is_sent_again() {
-        let (ours, _theirs) = tokio::io::duplex(1024);
-        let executor = hyper_util::rt::TokioExecutor::new();
-        let handshake =
-            hyper::client::conn::http2::handshake(executor, hyper_util::rt::TokioIo::new(ours));
-        let (mut sender, connection) = handshake.await.unwrap();
-        drop(connection);
-        let error = sender.send_request(http::Request::new(String::new())).await.unwrap_err();
-        let failure = Failure::of_status(&Status::from_error(Box::new(error)), true);
-        assert_eq!(outcome(&failure), (true, Outcome::NotApplied), "{failure:?}");
-        assert!(failure.is_broken());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! A door before a server that is shut in the face of who comes first, as servers do that shut down.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
@@ -14,6 +15,8 @@ pub enum Farewell {
     RefusedStream,
     /// GOAWAY, which vouches for no request.
     GoAway,
+    /// Nothing but a reset: the connection had not been accepted yet when the port was closed.
+    Reset,
 }
 
 const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
@@ -22,21 +25,16 @@ const GOAWAY_0: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 const PREFACE_BYTES: usize = 24;
 const HEADERS: u8 = 1;
 
-impl Farewell {
-    fn frame(self) -> &'static [u8] {
-        match self {
-            Self::RefusedStream => &RST_STREAM_1_REFUSED,
-            Self::GoAway => &GOAWAY_0,
-        }
-    }
-}
-
 pub async fn open(server: String, farewell: Farewell) -> (SocketAddr, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let task = tokio::spawn(async move {
         let (first, _) = listener.accept().await.unwrap();
-        shut(first, farewell).await;
+        match farewell {
+            Farewell::RefusedStream => shut(first, &RST_STREAM_1_REFUSED).await,
+            Farewell::GoAway => shut(first, &GOAWAY_0).await,
+            Farewell::Reset => reset(first).await,
+        }
         loop {
             let (mut client, _) = listener.accept().await.unwrap();
             let mut server = TcpStream::connect(&server).await.unwrap();
@@ -47,7 +45,7 @@ pub async fn open(server: String, farewell: Farewell) -> (SocketAddr, JoinHandle
 }
 
 /// Answers the first request with a farewell, and reads on until the client goes.
-async fn shut(mut client: TcpStream, farewell: Farewell) {
+async fn shut(mut client: TcpStream, farewell: &[u8]) {
     client.write_all(&SETTINGS).await.unwrap();
     client.read_exact(&mut [0; PREFACE_BYTES]).await.unwrap();
     loop {
@@ -59,6 +57,12 @@ async fn shut(mut client: TcpStream, farewell: Farewell) {
             break;
         }
     }
-    client.write_all(farewell.frame()).await.unwrap();
+    client.write_all(farewell).await.unwrap();
     tokio::spawn(async move { while client.read(&mut [0; 1024]).await.is_ok_and(|n| n > 0) {} });
+}
+
+/// Leaves a client the time to send a request. A socket that is closed unread is reset.
+async fn reset(client: TcpStream) {
+    client.readable().await.unwrap();
+    tokio::time::sleep(Duration::from_millis(100)).await;
 }

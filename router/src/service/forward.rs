@@ -148,9 +148,8 @@ impl Leader {
             ApiError::new(ErrorKind::Unavailable, message).with_retry_after_ms(RETRY_AFTER_MS)
         };
         let call = async {
-            let channel =
-                channel.ready().await.map_err(|error| Status::from_error(error.into()))?;
-            channel.call(request).await.map_err(|error| Status::from_error(error.into()))
+            let channel = channel.ready().await.map_err(Status::from_error)?;
+            channel.call(request).await.map_err(Status::from_error)
         };
         let moved = async {
             self.raft.led_by_another(id).await;
