@@ -158,6 +158,21 @@ impl Admission {
         self.table.check_key_of_frame(key, routes).map(|shard| shard.requests.count(key))
     }
 
+    /// The same for the first of `keys`; answers for how many it holds: those that follow in its shard need no check.
+    pub(crate) fn check_run_of_frame(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+        routes: &[RouteHint],
+    ) -> Result<usize, ApiError> {
+        let Some((first, others)) = keys.split_first() else { return Ok(0) };
+        let owned = self.table.check_key_of_frame(first.as_ref(), routes)?;
+        // Halves have routes of their own.
+        let others = if owned.is_whole() { others } else { &[] };
+        let run = 1 + others.iter().take_while(|key| owned.shard.contains(key.as_ref())).count();
+        owned.requests.count_all(&keys[..run]);
+        Ok(run)
+    }
+
     /// The generation of the data of the shard that has a key; 0 without one.
     pub(crate) fn generation_at(&self, key: &[u8]) -> u16 {
         self.table.epoch_at(key).map_or(0, |epoch| (epoch >> EPOCH_GENERATION_SHIFT) as u16)

@@ -105,6 +105,30 @@ fn a_frame_has_a_hint_per_shard() {
 }
 
 #[test]
+fn a_run_of_keys_ends_at_the_border_of_its_shard_and_counts_there() {
+    let admission = Admission { table: Arc::new(table()) };
+    let routes = [hint(1, 3, NODE).unwrap(), hint(2, 2, NODE).unwrap()];
+    let run = |keys: &[&str], routes| admission.check_run_of_frame(keys, routes).map_err(kind);
+    assert_eq!(run(&["c", "b", "czz", "d", "b"], &routes), Ok(3));
+    assert_eq!(run(&["d", "b"], &routes), Err(Kind::StaleEpoch));
+    assert_eq!(run(&["b", "a"], &[]), Ok(1));
+    assert_eq!(run(&["e", "d", "f"], &[]), Ok(2));
+    assert_eq!(run(&["f", "d"], &[]), Err(Kind::NotServing));
+    let requests = |key| admission.table.check_key(key, None).unwrap().requests.total();
+    assert_eq!([b"b", b"d"].map(|key| requests(key)), [4, 2]);
+}
+
+#[test]
+fn the_route_of_one_half_admits_no_key_of_the_other() {
+    let half = |id, start, end| owned(id, start, end, ShardState::Serving).shard;
+    let halves = vec![half(8, "b", "c"), half(9, "c", "d")];
+    let split = OwnedShard { halves, ..owned(1, "b", "d", ShardState::Serving) };
+    let admission = Admission { table: Arc::new(ShardTable::new(NODE, 5, vec![split])) };
+    let run = admission.check_run_of_frame(&["b", "c"], &[hint(8, 3, NODE).unwrap()]);
+    assert_eq!(run.map_err(kind), Ok(1));
+}
+
+#[test]
 fn a_range_must_be_owned_whole() {
     assert_eq!(range("b", "f", None), Ok(()));
     assert_eq!(range("bb", "e", None), Ok(()));

@@ -52,9 +52,16 @@ impl Requests {
 
     /// Counts a request for this key, or for a range that begins with it.
     pub(super) fn count(&self, key: &[u8]) {
-        let number = self.count.fetch_add(1, Ordering::Relaxed);
-        if number >= self.next.load(Ordering::Relaxed) {
-            self.take(number, key);
+        self.count_all(&[key]);
+    }
+
+    /// Counts a request for each key, with one addition.
+    pub(super) fn count_all(&self, keys: &[impl AsRef<[u8]>]) {
+        let first = self.count.fetch_add(keys.len() as u64, Ordering::Relaxed);
+        for (number, key) in (first..).zip(keys) {
+            if number >= self.next.load(Ordering::Relaxed) {
+                self.take(number, key.as_ref());
+            }
         }
     }
 
@@ -123,7 +130,8 @@ mod tests {
 
     /// Requests for ten keys of a byte, from this one on.
     fn count(requests: &Requests, from: u8) {
-        (0..TIMES).for_each(|at| requests.count(&[from + (at % 10) as u8]));
+        let keys: Vec<_> = (from..from + 10).map(|key| [key]).collect();
+        (0..TIMES / 10).for_each(|_| requests.count_all(&keys));
     }
 
     fn sampled(requests: &Requests) -> usize {

@@ -107,6 +107,24 @@ async fn a_failing_key_fails_itself_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn routes_are_checked_on_either_side_of_an_invalid_key() {
+    use ErrorKind::{FailedPrecondition, InvalidArgument};
+
+    let fixture = Fixture::start().await;
+    let routes = vec![v1::RouteHint { shard_id: 1, epoch: 1, node_id: u64::MAX }];
+    let frame = v1::BatchGetRequest { routes, ..keys(1, ["a", "", "b"].map(str::to_owned)) };
+    let answers = batch_get(&fixture, vec![frame]).await.unwrap();
+    let kinds = answers.into_iter().flat_map(|answer| answer.results).map(|one| match one.result {
+        Some(batch_get_result::Result::Error(error)) => ApiError::from(error).kind,
+        read => panic!("admitted: {read:?}"),
+    });
+    assert_eq!(
+        kinds.collect::<Vec<_>>(),
+        [FailedPrecondition, InvalidArgument, FailedPrecondition]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn frames_are_applied_and_answered_in_order() {
     let fixture = Fixture::start().await;
     let frames = (0..200).map(|id| {

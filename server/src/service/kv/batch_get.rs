@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
@@ -149,11 +150,9 @@ impl FrameReader {
             }
             let end = keys.len().min(at + self.turn_keys.load(Ordering::Relaxed));
             // What an earlier turn has left is not checked, nor counted, again.
-            while checked < end {
-                if let Err(error) = self.check(&keys[checked], &frame.routes) {
-                    self.refused.insert(checked, error);
-                }
-                checked += 1;
+            if checked < end {
+                self.check(frame, checked..end);
+                checked = end;
             }
             let waiting = self.read_at_hand(&keys[at..end]);
             self.caller.node.ownership.require_lease()?;
@@ -175,10 +174,31 @@ impl FrameReader {
         self.send().await
     }
 
-    fn check(&self, key: &[u8], routes: &[v1::RouteHint]) -> Result<(), ApiError> {
-        check_key("keys", key)?;
-        self.caller.access.key(Role::Read, key)?;
-        self.admission.check_key_of_frame(key, routes)
+    /// Notes which of the keys at these places are refused.
+    fn check(&mut self, frame: &v1::BatchGetRequest, places: Range<usize>) {
+        let mut allowed_from = places.start;
+        for place in places.clone() {
+            let key = &frame.keys[place];
+            if let Err(error) =
+                check_key("keys", key).and_then(|()| self.caller.access.key(Role::Read, key))
+            {
+                self.refused.insert(place, error);
+                self.check_shards(frame, allowed_from..place);
+                allowed_from = place + 1;
+            }
+        }
+        self.check_shards(frame, allowed_from..places.end);
+    }
+
+    /// The same of keys that the caller may read, which count as load of their shards.
+    fn check_shards(&mut self, frame: &v1::BatchGetRequest, mut places: Range<usize>) {
+        while !places.is_empty() {
+            let run = self.admission.check_run_of_frame(&frame.keys[places.clone()], &frame.routes);
+            places.start += run.unwrap_or_else(|error| {
+                self.refused.insert(places.start, error);
+                1
+            });
+        }
     }
 
     /// Begins a turn: reads what needs no waiting, up to the bytes that it may have. They go straight into
