@@ -2,7 +2,7 @@
 //!
 //! Invariant: more and longer rounds will do, another corpus, limit or way to read will not.
 
-use crate::results::{COMMIT, MeasuredCell, MeasuredStore, Results};
+use crate::results::{Commits, MeasuredCell, MeasuredStore, Results};
 use crate::workload::{Cell, name};
 
 /// A cell as a run would measure it.
@@ -13,7 +13,9 @@ pub(super) struct Demand<'a> {
     pub(super) stores: &'a [MeasuredStore],
     pub(super) rounds: usize,
     pub(super) memory_limit_bytes: Option<u64>,
-    /// Neither another commit's figures will do, nor a failure.
+    /// Whose figures will do.
+    pub(super) kept: &'a Commits,
+    /// A failure will not do.
     pub(super) anew: bool,
 }
 
@@ -23,7 +25,7 @@ impl Demand<'_> {
         results.cell(self.cell).filter(|known| {
             known.records == self.cell.records
                 && known.seconds >= self.cell.seconds
-                && (!self.anew || known.origin.commit == COMMIT)
+                && self.kept.include(&known.origin)
                 && self
                     .stores
                     .iter()
@@ -49,7 +51,7 @@ impl Demand<'_> {
 mod tests {
     use super::*;
     use crate::output::tests::example;
-    use crate::results::Origin;
+    use crate::results::{COMMIT, Origin};
     use crate::workload::{Flavour, Scenario, Touch, Workload};
 
     const CELL: Cell = Cell {
@@ -94,7 +96,14 @@ mod tests {
     }
 
     fn demand(stores: &[MeasuredStore]) -> Demand<'_> {
-        Demand { cell: &CELL, stores, rounds: 3, memory_limit_bytes: None, anew: false }
+        Demand {
+            cell: &CELL,
+            stores,
+            rounds: 3,
+            memory_limit_bytes: None,
+            kept: &Commits::All,
+            anew: false,
+        }
     }
 
     #[test]
@@ -106,7 +115,8 @@ mod tests {
         assert!(is_met(Demand { rounds: 1, cell: &Cell { seconds: 1.0, ..CELL }, ..usual }));
         assert!(!is_met(Demand { rounds: 4, ..usual }));
         assert!(!is_met(Demand { memory_limit_bytes: Some(1 << 30), ..usual }));
-        assert!(!is_met(Demand { anew: true, ..usual }), "of another commit");
+        assert!(!is_met(Demand { kept: &Commits::OwnAnd(vec![]), ..usual }), "of another commit");
+        assert!(is_met(Demand { kept: &Commits::OwnAnd(vec!["another".into()]), ..usual }));
         for cell in [
             Cell { seconds: 5.0, ..CELL },
             Cell { records: 1001, ..CELL },

@@ -20,7 +20,7 @@ use crate::compare::{Compared, Comparison, Contestant, NamedChoice};
 use crate::corpus::{self, Corpus};
 use crate::output::{self, Report};
 use crate::results::{
-    COMMIT, Environment, MeasuredCell, MeasuredStore, Origin, OtherResult, Results,
+    Commits, Environment, MeasuredCell, MeasuredStore, Origin, OtherResult, Results,
 };
 use crate::runner::{self, Limit, MEMORY_LIMIT_BYTES, SWAP_FILE_BYTES};
 use crate::verdict::Verdict;
@@ -58,6 +58,10 @@ pub(crate) struct MatrixArguments {
     /// Measure again what another commit of vmemkv has measured, and what has failed
     #[arg(long)]
     anew: bool,
+    /// With --anew: keep what the commits from this one (say, the engine's last change) up to the program's own
+    /// have measured, unless their sources were changed
+    #[arg(long, value_name = "COMMIT", requires = "anew")]
+    since: Option<String>,
     /// Begin nothing new after so many minutes
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     minutes: Option<u64>,
@@ -120,6 +124,7 @@ struct MatrixResult {
 
 /// Runs the subcommand; false if a store failed or did not hold what it should.
 pub(crate) fn run(arguments: &MatrixArguments) -> Result<bool> {
+    let kept = Commits::of_flags(arguments.anew, arguments.since.as_deref())?;
     let mut results = Results::read_or_empty(&arguments.out)?;
     let after = arguments.after.map(name);
     ensure!(
@@ -136,6 +141,7 @@ pub(crate) fn run(arguments: &MatrixArguments) -> Result<bool> {
     let environment = results.position_of(Environment::of(&dir));
     let mut run = Run {
         arguments,
+        kept,
         contestants: arguments.contestants()?,
         dir,
         environment,
@@ -219,6 +225,7 @@ impl MatrixArguments {
 /// A run of the subcommand.
 struct Run<'a> {
     arguments: &'a MatrixArguments,
+    kept: Commits,
     /// Those of every cell, without figures.
     contestants: Vec<Contestant>,
     /// Of all data.
@@ -247,6 +254,7 @@ impl Run<'_> {
                     stores: &stores,
                     rounds: self.arguments.rounds() as usize,
                     memory_limit_bytes: limit.map(|limit| limit.memory_bytes),
+                    kept: &self.kept,
                     anew: self.arguments.anew,
                 };
                 let found = demand.find(&self.results);
@@ -354,9 +362,11 @@ impl Run<'_> {
 
     fn others(&mut self) -> Result<()> {
         for name in others::NAMES {
-            let is_there = self.results.others.iter().any(|known| {
-                known.name == name && (!self.arguments.anew || known.origin.commit == COMMIT)
-            });
+            let is_there = self
+                .results
+                .others
+                .iter()
+                .any(|known| known.name == name && self.kept.include(&known.origin));
             if is_there {
                 continue;
             }

@@ -3,6 +3,7 @@
 //! Invariants: a write replaces the whole file or nothing of it; a cell is there at most once, as it was
 //! measured last; what was not measured is not there, and never 0.
 
+mod commits;
 mod environment;
 mod file;
 mod origin;
@@ -13,6 +14,7 @@ use serde_json::Value;
 use crate::compare::Physical;
 use crate::output::CellResult;
 
+pub(crate) use commits::Commits;
 pub(crate) use environment::Environment;
 pub(crate) use origin::{COMMIT, Origin};
 

@@ -93,6 +93,10 @@ pub(crate) struct ServiceArguments {
     /// Measure again what another commit of vmemkv has measured
     #[arg(long, requires = "out")]
     anew: bool,
+    /// With --anew: keep what the commits from this one (say, the server's last change) up to the program's own
+    /// have measured, unless their sources were changed
+    #[arg(long, value_name = "COMMIT", requires = "anew")]
+    since: Option<String>,
     /// Begin nothing new after so many minutes
     #[arg(long, requires = "out", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     minutes: Option<u64>,

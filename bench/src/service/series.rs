@@ -13,7 +13,7 @@ use super::cell::{Cell, CellResult};
 use super::work::Op;
 use super::{LONG_SECONDS, ServiceArguments, goals, rival};
 use crate::output::{self, Report};
-use crate::results::{COMMIT, Environment, Origin, OtherResult, Results};
+use crate::results::{Commits, Environment, Origin, OtherResult, Results};
 use crate::{corpus, runner};
 
 /// What the names of our entries in a results file begin with.
@@ -41,7 +41,8 @@ struct SeriesResult {
 pub(super) fn run(arguments: &ServiceArguments, out: &Path) -> Result<bool> {
     let mut results = Results::read_or_empty(out)?;
     let mut cells = wanted(arguments)?;
-    cells.retain(|cell| !results.others.iter().any(|known| cell.is_in(known, arguments.anew)));
+    let kept = Commits::of_flags(arguments.anew, arguments.since.as_deref())?;
+    cells.retain(|cell| !results.others.iter().any(|known| cell.is_in(known, &kept)));
     // Before the first hour, not after it.
     cells
         .iter()
@@ -137,8 +138,8 @@ impl Cell {
         )
     }
 
-    /// Whether an entry has all of it, measured for as long; `anew`: and of the commit that this program is.
-    fn is_in(&self, entry: &OtherResult, anew: bool) -> bool {
+    /// Whether an entry has all of it, measured for as long, by a commit whose results are kept.
+    fn is_in(&self, entry: &OtherResult, kept: &Commits) -> bool {
         let Some(result) = known(entry) else { return false };
         let first = &result.first;
         let has = |target| result.targets().any(|measured| measured.target == target);
@@ -147,7 +148,7 @@ impl Cell {
             && result.seconds >= self.seconds
             && first.rounds.len() >= self.rounds as usize
             && self.targets.iter().all(|&target| has(target))
-            && (!anew || entry.origin.commit == COMMIT)
+            && kept.include(&entry.origin)
     }
 
     /// Whether an entry says nothing that this cell does not say anew.

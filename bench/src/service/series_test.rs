@@ -6,6 +6,7 @@ use super::super::TargetName::{Engine, Etcd, Plain, Redis, Vmemkv};
 use super::super::goals::tests::result;
 use super::*;
 use crate::args::{Arguments, Command};
+use crate::results::COMMIT;
 
 /// The cells of a command line.
 fn cells(flags: &str) -> Result<Vec<Cell>> {
@@ -61,18 +62,19 @@ fn what_is_there_is_not_measured_again() {
         let flags = format!("--op batch-get --value-bytes 100 --records 1000 {targets} {more}");
         cells(&flags).expect("cells").remove(0)
     };
+    let (all, own) = (Commits::All, Commits::OwnAnd(Vec::new()));
     let (part, whole) = (cell("--target vmemkv,redis", ""), cell("", ""));
     let (part_entry, whole_entry) = (entry(&part, "old"), entry(&whole, COMMIT));
-    assert!(part.is_in(&part_entry, false) && part.is_in(&whole_entry, true));
-    assert!(!part.is_in(&part_entry, true), "of another commit");
-    assert!(!whole.is_in(&part_entry, false), "targets are missing");
+    assert!(part.is_in(&part_entry, &all) && part.is_in(&whole_entry, &own));
+    assert!(!part.is_in(&part_entry, &own), "of another commit");
+    assert!(!whole.is_in(&part_entry, &all), "targets are missing");
     for more in ["--seconds 40", "--rounds 5", "--connections 9", "--in-flight 1"] {
-        assert!(!cell("", more).is_in(&whole_entry, false), "{more}");
+        assert!(!cell("", more).is_in(&whole_entry, &all), "{more}");
     }
     assert!(whole.replaces(&part_entry) && whole.replaces(&whole_entry));
     assert!(!part.replaces(&whole_entry), "it says more");
     let other = OtherResult { name: "jobs".into(), ..part_entry };
-    assert!(!part.is_in(&other, false) && !part.replaces(&other));
+    assert!(!part.is_in(&other, &all) && !part.replaces(&other));
 }
 
 #[test]
