@@ -196,7 +196,7 @@ impl From<ApiError> for Failure {
             }
             Code::DataLoss => "the server's log names the file; run `vmemkv node verify`",
             Code::Unauthenticated if error.message.contains("certificate") => {
-                "administration needs a certificate that the service trusts: give --cert and --key"
+                "give --cert and --key"
             }
             Code::Unauthenticated => {
                 "set VMEMKV_TOKEN, or give --token; whoever runs the service has one for you"

@@ -157,7 +157,25 @@ fn load(args: &DevArgs, context: &Context) -> Result<Settings> {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
+    check_protection(&loaded.settings)?;
     Ok(loaded.settings)
+}
+
+/// Refuses TLS or tokens for only one of the two: the other would be open, and could not call it.
+fn check_protection(Settings { router, server, .. }: &Settings) -> Result {
+    for (setting, of_router, of_server) in [
+        ("tls.cert", router.tls.is_set(), server.tls.is_set()),
+        ("auth.tokens", router.auth.tokens.is_some(), server.auth.tokens.is_some()),
+    ] {
+        if of_router != of_server {
+            let (one, other) = if of_router { ("router", "server") } else { ("server", "router") };
+            let message = format!("{one}.{setting} is set, but not {other}.{setting}");
+            return Err(
+                Failure::usage(message).with_hint("`vmemkv dev` runs both: give both that section")
+            );
+        }
+    }
+    Ok(())
 }
 
 /// The ports of one process: in a row, or any.

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 use vmemkv_engine::Error;
 use vmemkv_proto::ApiError;
 use vmemkv_proto::internal::v1::control_client::ControlClient;
@@ -81,14 +81,25 @@ impl Routers {
             match outcome {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) if is_refusal(status.code()) => {
-                    return Err(Failure::Refused(format!("router {address}: {}", told(&status))));
+                    return Err(Failure::Refused(said_by(address, &status)));
                 }
-                Err(status) => reason = format!("router {address}: {}", told(&status)),
+                Err(status) => reason = said_by(address, &status),
             }
             self.current = (self.current + 1) % self.routers.len();
         }
         Err(Failure::Unreachable(reason))
     }
+}
+
+/// A router's words about tokens are meant for clients.
+fn said_by(address: &str, status: &Status) -> String {
+    let advice = match status.code() {
+        Code::Unauthenticated | Code::PermissionDenied if status.message().contains("token") => {
+            "; a server shows that of server.auth.own_token (--own-token)"
+        }
+        _ => "",
+    };
+    format!("router {address}: {}{advice}", told(status))
 }
 
 fn client(address: &str, wire: &Wire) -> Option<ControlClient<Channel>> {
