@@ -100,6 +100,8 @@ impl Context {
         let unreachable = |reason: String| {
             let hint = if reason.contains("certificate") || reason.contains("corrupt message") {
                 "its certificate must be signed by --ca and name this host; without TLS leave --ca out"
+            } else if reason.contains("no gRPC port") {
+                "by default that is 7400 of a router and 7410 of a server"
             } else {
                 "is vmemkv running there? `vmemkv dev` starts it on this machine, --addr names another one"
             };

@@ -9,6 +9,8 @@ use rcgen::{
     KeyUsagePurpose, date_time_ymd,
 };
 
+use crate::host::Host;
+
 /// Whom its certificates are from.
 const NAME: &str = "vmemkv CA";
 /// How long its own certificate is good for.
@@ -59,7 +61,8 @@ impl Authority {
 
     /// A certificate for a process that is reached at these hosts (names or addresses; a client has none), for
     /// so many days from now.
-    pub fn issue(&self, name: &str, hosts: &[String], days: i64) -> Result<Issued, AuthorityError> {
+    pub fn issue(&self, name: &str, hosts: &[Host], days: i64) -> Result<Issued, AuthorityError> {
+        let hosts: Vec<_> = hosts.iter().map(Host::to_string).collect();
         let mut params = CertificateParams::new(hosts)?;
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages =

@@ -14,6 +14,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 use tonic::codegen::http::Uri;
 use tower::Service;
 use vmemkv_proto::peer;
@@ -60,7 +61,23 @@ impl Service<Uri> for Connector {
                 .map_err(|_| invalid("no certificate can name this host"))?;
             let stream = connect(host, port).await?;
             stream.set_nodelay(true)?;
-            TlsConnector::from(tls.client()).connect(name, stream).await.map(TokioIo::new)
+            let greeted = TlsConnector::from(tls.client()).connect(name, stream).await;
+            greeted.map(TokioIo::new).map_err(explained)
         })
     }
+}
+
+/// The failure of a greeting, with what it means where its own words do not tell an operator.
+fn explained(error: io::Error) -> io::Error {
+    let meaning = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => "it does not speak TLS",
+        Some(Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
+            "this is no gRPC port"
+        }
+        Some(Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        )) => "it is signed by another authority, or lacks its chain",
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{meaning} ({error})"))
 }

@@ -91,6 +91,15 @@ impl TlsFiles {
         content(&cert, &format!("it does not go with {}: {error}", key.display()))
     }
 
+    /// An error of the certificate, as those see it who trust the same.
+    pub(crate) fn of_trust(&self, error: &rustls::Error) -> TlsError {
+        let (cert, _) = self.identity.clone().unwrap_or_default();
+        let ca = self.ca.display();
+        let needs =
+            format!("it must be signed by {ca}, for servers and clients, and have its chain");
+        content(&cert, &format!("{needs} ({error})"))
+    }
+
     /// An error of who is trusted.
     pub(crate) fn of_ca(&self, error: &dyn fmt::Display) -> TlsError {
         content(&self.ca, error)
@@ -105,6 +114,13 @@ pub(crate) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>
 pub(crate) struct Pems {
     ca: Vec<u8>,
     identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Pems {
+    /// The same authorities, with certificate and key of `other`.
+    pub(crate) fn with_identity_of(self, other: &Self) -> Self {
+        Self { identity: other.identity.clone(), ..self }
+    }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

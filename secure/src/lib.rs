@@ -20,6 +20,8 @@ mod connector;
 mod expiry;
 mod files;
 mod guard;
+#[cfg(feature = "authority")]
+mod host;
 #[cfg(feature = "http")]
 mod http;
 #[cfg(feature = "tokens")]
@@ -59,6 +61,8 @@ pub use channel::Channel;
 pub use connection::Connection;
 pub use files::{TlsError, TlsFiles};
 pub use guard::{Caller, Guard, Guarded, Load};
+#[cfg(feature = "authority")]
+pub use host::Host;
 #[cfg(feature = "http")]
 pub use http::HttpListener;
 #[cfg(feature = "tokens")]

@@ -1,6 +1,6 @@
 //! [`Tls`]: certificates in force, and the watch over their files.
 //!
-//! Invariants: what is in force was whole and consistent when it was read; a connection that is made uses
+//! Invariants: a certificate of a process went with its key and the authorities when it came into force; a connection that is made uses
 //! what is in force then, and shows its certificate anew: none is resumed, so whoever is trusted no more
 //! stays until its connection ends, and no longer.
 
@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
 #[cfg(feature = "http")]
 use crate::expiry::Expiry;
@@ -26,8 +27,8 @@ const HTTP1: &[u8] = b"http/1.1";
 /// TLS with the certificates of some files.
 pub(crate) struct Tls {
     files: TlsFiles,
-    /// By [`Door`].
-    doors: [Asks; 3],
+    /// By [`Door`]; a client has none.
+    doors: Option<[Asks; 3]>,
     in_force: ArcSwap<InForce>,
     read: Mutex<Pems>,
 }
@@ -35,7 +36,7 @@ pub(crate) struct Tls {
 /// What connections are made with.
 struct InForce {
     client: Arc<ClientConfig>,
-    /// By [`Door`]; none without a certificate to show.
+    /// By [`Door`]; a client has none.
     server: Option<[Arc<ServerConfig>; 3]>,
     #[cfg(feature = "http")]
     expiry: Expiry,
@@ -43,9 +44,9 @@ struct InForce {
 
 impl Tls {
     /// Reads the files, and looks at them again as long as somebody holds this; call it within a runtime.
-    pub(crate) fn open(files: TlsFiles, doors: [Asks; 3]) -> Result<Arc<Self>, TlsError> {
+    pub(crate) fn open(files: TlsFiles, doors: Option<[Asks; 3]>) -> Result<Arc<Self>, TlsError> {
         let pems = files.read()?;
-        let in_force = InForce::new(&files, &pems, doors)?;
+        let in_force = InForce::checked(&files, &pems, doors)?;
         let tls = Arc::new(Self {
             files,
             doors,
@@ -86,14 +87,37 @@ impl Reread for Tls {
         if *read == pems {
             return Ok(false);
         }
-        self.in_force.store(Arc::new(InForce::new(&self.files, &pems, self.doors)?));
-        *read = pems;
-        Ok(true)
+        match InForce::checked(&self.files, &pems, self.doors) {
+            Ok(in_force) => {
+                self.in_force.store(Arc::new(in_force));
+                *read = pems;
+                Ok(true)
+            }
+            Err(error) => {
+                // An authority that was taken out is trusted no more, whatever is wrong with the certificate.
+                let pems = pems.with_identity_of(&read);
+                if *read == pems {
+                    return Err(error);
+                }
+                self.in_force.store(Arc::new(InForce::new(&self.files, &pems, self.doors)?));
+                *read = pems;
+                tracing::warn!(%error, "the new ca is in force, with the old certificate");
+                Ok(false)
+            }
+        }
     }
 }
 
 impl InForce {
-    fn new(files: &TlsFiles, pems: &Pems, doors: [Asks; 3]) -> Result<Self, TlsError> {
+    fn checked(files: &TlsFiles, pems: &Pems, doors: Option<[Asks; 3]>) -> Result<Self, TlsError> {
+        let in_force = Self::new(files, pems, doors)?;
+        if doors.is_some() {
+            check_own(files, pems)?;
+        }
+        Ok(in_force)
+    }
+
+    fn new(files: &TlsFiles, pems: &Pems, doors: Option<[Asks; 3]>) -> Result<Self, TlsError> {
         let provider = Arc::new(ring::default_provider());
         let roots = Arc::new(files.roots(pems)?);
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -109,12 +133,11 @@ impl InForce {
         };
         client.alpn_protocols.push(HTTP2.to_vec());
         client.resumption = Resumption::disabled();
-        let server = match &identity {
-            Some(_) => {
+        let server = match doors {
+            Some([clients, peers, http]) => {
                 let door = |asks, protocol: &[u8]| {
                     server(files, pems, &provider, &roots, asks, protocol).map(Arc::new)
                 };
-                let [clients, peers, http] = doors;
                 Some([door(clients, HTTP2)?, door(peers, HTTP2)?, door(http, HTTP1)?])
             }
             None => None,
@@ -126,6 +149,29 @@ impl InForce {
             expiry: Expiry::of(identity.as_ref().map_or(&[][..], |(chain, _)| chain.as_slice())),
         })
     }
+}
+
+/// Refuses a certificate of this process that its peers, who trust the same authorities, would refuse at any time.
+fn check_own(files: &TlsFiles, pems: &Pems) -> Result<(), TlsError> {
+    let (chain, _) = files.identity(pems)?.ok_or(TlsError::Incomplete)?;
+    let (own, chain) = chain.split_first().ok_or(TlsError::Incomplete)?;
+    let (provider, roots) = (ring::default_provider(), Arc::new(files.roots(pems)?));
+    let algorithms = provider.signature_verification_algorithms.all;
+    let peer = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::new(provider));
+    let peer = peer.build().map_err(|error| files.of_ca(&error))?;
+    let verify_at = |time| {
+        peer.verify_client_cert(own, chain, time)?;
+        verify_server_cert_signed_by_trust_anchor(&own.try_into()?, &roots, chain, time, algorithms)
+    };
+    let verified = match verify_at(UnixTime::now()) {
+        // This machine's clock may be what is wrong, and the end of a certificate has reminders of its own.
+        Err(rustls::Error::InvalidCertificate(
+            CertificateError::ExpiredContext { not_after: good, .. }
+            | CertificateError::NotValidYetContext { not_before: good, .. },
+        )) => verify_at(good),
+        verified => verified,
+    };
+    verified.map_err(|error| files.of_trust(&error))
 }
 
 /// Whom a door asks for a certificate.

@@ -19,7 +19,7 @@ use crate::files::{TlsError, TlsFiles};
 use crate::link::{Link, LinkSettings};
 use crate::places;
 use crate::settings::TlsSettings;
-use crate::tls::{Asks, Tls};
+use crate::tls::Tls;
 use crate::token::{Shown, Token};
 #[cfg(feature = "tokens")]
 use crate::tokens::Tokens;
@@ -50,13 +50,13 @@ impl Wire {
     /// How a router or server speaks; call it within a runtime.
     pub fn of_process(settings: &TlsSettings) -> Result<Self, TlsError> {
         let files = settings.files()?;
-        let tls = files.map(|files| Tls::open(files, settings.doors())).transpose()?;
+        let tls = files.map(|files| Tls::open(files, Some(settings.doors()))).transpose()?;
         Ok(Self { tls, ..Self::default() })
     }
 
     /// How a client speaks to a service with TLS; call it within a runtime.
     pub fn of_client(files: &TlsFiles) -> Result<Self, TlsError> {
-        Ok(Self { tls: Some(Tls::open(files.clone(), [Asks::All; 3])?), ..Self::default() })
+        Ok(Self { tls: Some(Tls::open(files.clone(), None)?), ..Self::default() })
     }
 
     /// The same with a token that its calls show.

@@ -18,6 +18,8 @@ use tower::{Layer as _, ServiceExt as _};
 
 use crate::authority::{Authority, Issued};
 use crate::connection::LINGER;
+use crate::connector::Connector;
+use crate::reread::Reread as _;
 use crate::tls::Tls;
 use crate::{Connection, Door, Guard, TlsFiles, TlsSettings, Wire};
 
@@ -44,7 +46,7 @@ impl Certificates {
 
     /// Makes or replaces a certificate for 127.0.0.1.
     fn issue(&self, name: &str, days: i64) {
-        let hosts = ["127.0.0.1".to_owned()];
+        let hosts = ["127.0.0.1".parse().unwrap()];
         self.write(name, &self.authority.issue(name, &hosts, days).unwrap());
     }
 
@@ -72,7 +74,7 @@ impl Certificates {
     }
 }
 
-/// Answers every byte with the next one, behind a door.
+/// Answers every byte with twice as much, behind a door.
 async fn serve(wire: Wire, door: Door) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -81,7 +83,7 @@ async fn serve(wire: Wire, door: Door) -> std::net::SocketAddr {
             let mut connection = wire.accept(door, stream);
             tokio::spawn(async move {
                 while let Ok(byte) = connection.read_u8().await {
-                    if connection.write_u8(byte + 1).await.is_err() {
+                    if connection.write_u8(byte.wrapping_mul(2)).await.is_err() {
                         break;
                     }
                     let _ = connection.flush().await;
@@ -94,7 +96,7 @@ async fn serve(wire: Wire, door: Door) -> std::net::SocketAddr {
 
 /// Agrees on TLS as a client with these files.
 async fn greet(files: &TlsFiles, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
-    let tls = Tls::open(files.clone(), TlsSettings::default().doors()).unwrap();
+    let tls = Tls::open(files.clone(), None).unwrap();
     let mut config = (*tls.client()).clone();
     config.alpn_protocols.clear();
     let name = ServerName::try_from("127.0.0.1").unwrap();
@@ -159,12 +161,59 @@ async fn an_expired_certificate_does_not_pass_and_a_renewed_one_does() {
     own.issue("server", 1);
     until("the renewed certificate is shown", async || gets_through(&files, address).await).await;
     // A key without its certificate is not used: the old pair stays in force until both are there.
-    let expired = own.authority.issue("server", &["127.0.0.1".to_owned()], -1).unwrap();
+    let expired = own.authority.issue("server", &["127.0.0.1".parse().unwrap()], -1).unwrap();
     std::fs::write(own.dir.path().join("server.key"), &expired.key).unwrap();
     tokio::time::sleep(Duration::from_millis(1500)).await;
     assert!(gets_through(&files, address).await);
     own.write("server", &expired);
     until("the next pair is shown", async || !gets_through(&files, address).await).await;
+}
+
+#[tokio::test]
+async fn a_process_takes_no_certificate_of_an_authority_that_it_does_not_trust() {
+    let (own, other) = (Certificates::new(), Authority::create().unwrap());
+    let open = || Tls::open(own.client(Some("server")), Some(TlsSettings::default().doors()));
+    let running = open().unwrap();
+    let before = running.client();
+    for days in [-1, 1] {
+        own.write("server", &other.issue("server", &[], days).unwrap());
+        for error in [open().err(), running.look().err()] {
+            let error = error.unwrap().to_string();
+            assert!(error.contains("server.crt: it must be signed by"), "{error}");
+        }
+    }
+    assert!(std::sync::Arc::ptr_eq(&before, &running.client()));
+    let both = own.authority.to_pem().cert + &other.to_pem().cert;
+    std::fs::write(own.dir.path().join("ca.crt"), both).unwrap();
+    assert!(running.look().unwrap());
+}
+
+#[tokio::test]
+async fn an_authority_that_is_taken_out_is_not_trusted_though_it_has_signed_the_own_certificate() {
+    let (own, new) = (Certificates::new(), Authority::create().unwrap());
+    let address = serve(own.process("server", true), Door::Clients).await;
+    own.write("old", &own.authority.to_pem());
+    let path = |name| own.dir.path().join(name);
+    let old =
+        TlsFiles::signed_by(path("old.crt")).with_identity(path("client.crt"), path("client.key"));
+    assert!(gets_through(&old, address).await);
+    own.write("ca", &new.to_pem());
+    until("it is shut out", async || !gets_through(&old, address).await).await;
+}
+
+#[tokio::test]
+async fn a_failed_greeting_says_what_it_means() {
+    let (own, stranger) = (Certificates::new(), Certificates::new());
+    let connector = Connector(Tls::open(own.client(None), None).unwrap());
+    for (wire, door, meaning) in [
+        (Wire::default(), Door::Clients, "it does not speak TLS"),
+        (own.process("server", false), Door::Http, "this is no gRPC port"),
+        (stranger.process("server", false), Door::Clients, "it is signed by another authority"),
+    ] {
+        let uri = format!("http://{}", serve(wire, door).await).parse().unwrap();
+        let error = connector.clone().oneshot(uri).await.unwrap_err().to_string();
+        assert!(error.starts_with(meaning), "{error}");
+    }
 }
 
 async fn until(what: &str, holds: impl AsyncFn() -> bool) {

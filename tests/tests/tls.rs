@@ -29,8 +29,9 @@ impl Certs {
     /// Makes the one of `name`, or makes it anew.
     fn make(&self, name: &str) -> Result<()> {
         let dir = self.0.to_string_lossy();
-        let arguments = ["cert", name, "127.0.0.1", "localhost", "--renew", "--dir", &dir];
-        let made = vmemkv(VMEMKV).args(arguments).output()?;
+        let arguments = ["cert", name, "127.0.0.1", "localhost", "--dir", &dir];
+        let renew = self.0.join(format!("{name}.crt")).exists().then_some("--renew");
+        let made = vmemkv(VMEMKV).args(arguments).args(renew).output()?;
         ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! `vmemkv cert`: certificates for those who have nobody else to make them.
 //!
 //! Invariants: no file is replaced unless that is asked for, and never those of the authority; a key can be
-//! read by its owner only.
+//! read by its owner only; a renewal makes no authority and loses no host, for running processes take it over at once.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use vmemkv_secure::Host;
 use vmemkv_secure::authority::{Authority, AuthorityError, Issued};
 
 use crate::context::Context;
@@ -22,7 +23,7 @@ Examples:
   vmemkv cert server-0 server-0.example.org 10.0.0.7    for a router or server, with all names that it is
                                                         reached by
   vmemkv cert ada                                       for a client
-  vmemkv cert server-0 server-0.example.org --renew     running processes take it over by themselves";
+  vmemkv cert server-0 --renew                          for the same names; running processes take it over";
 
 /// The authority's files.
 const CA: &str = "ca";
@@ -35,7 +36,7 @@ pub struct CertArgs {
     pub name: String,
     /// Names and addresses by which a router or server is reached
     #[arg(value_name = "HOST")]
-    pub hosts: Vec<String>,
+    pub hosts: Vec<Host>,
     /// Where the files are
     #[arg(long, value_name = "DIR", default_value = "certs")]
     pub dir: PathBuf,
@@ -43,7 +44,7 @@ pub struct CertArgs {
     #[arg(long, value_name = "DAYS", default_value_t = 365)]
     #[arg(value_parser = clap::value_parser!(i64).range(1..=3650))]
     pub days: i64,
-    /// Replace the certificate and key that are there
+    /// Replace the certificate and key that are there; without HOST for the same hosts
     #[arg(long)]
     pub renew: bool,
 }
@@ -54,15 +55,17 @@ pub fn run(args: &CertArgs, context: &Context) -> Result {
     if name == CA || name.is_empty() || name.contains(['/', '\0']) {
         return Err(Failure::usage(format!("{name:?} cannot name a file beside ca.crt")));
     }
+    let hosts = if args.renew { hosts_of_renewal(args)? } else { args.hosts.clone() };
     std::fs::create_dir_all(&args.dir)
         .map_err(|error| Failure::io(format!("make {}", args.dir.display()), &error))?;
     let (cert, key) = files(&args.dir, name);
     if !args.renew && (cert.exists() || key.exists()) {
         let message = format!("{} or {} is there already", cert.display(), key.display());
-        return Err(Failure::failed(message).with_hint("--renew replaces them"));
+        let hint = if cert.exists() { "--renew replaces them" } else { "remove the key first" };
+        return Err(Failure::failed(message).with_hint(hint));
     }
     let authority = authority(&args.dir)?;
-    let issued = authority.issue(name, &args.hosts, args.days).map_err(|error| refused(&error))?;
+    let issued = authority.issue(name, &hosts, args.days).map_err(|error| refused(&error))?;
     write(&args.dir, name, &issued)?;
     let (ca, _) = files(&args.dir, CA);
     context.output.either(
@@ -77,6 +80,32 @@ pub fn run(args: &CertArgs, context: &Context) -> Result {
             )
         },
     )
+}
+
+/// Whom a renewed certificate is for. Refuses one that would shut out callers whom the old one lets in.
+fn hosts_of_renewal(args: &CertArgs) -> Result<Vec<Host>> {
+    let read = |path: &Path| {
+        std::fs::read(path).map_err(|error| {
+            Failure::io(format!("read {}", path.display()), &error).with_hint(
+                "--renew needs the old certificate and its authority: are the name and --dir right?",
+            )
+        })
+    };
+    let (cert, _) = files(&args.dir, &args.name);
+    let old = read(&cert)?;
+    read(&files(&args.dir, CA).0)?;
+    let anew = format!("remove {} and its key, and leave --renew out", cert.display());
+    let old = Host::of_certificate(&old).ok_or_else(|| {
+        Failure::failed(format!("{} holds no certificate", cert.display())).with_hint(&anew)
+    })?;
+    if args.hosts.is_empty() {
+        return Ok(old);
+    }
+    match old.iter().find(|host| !args.hosts.contains(host)) {
+        None => Ok(args.hosts.clone()),
+        Some(lost) => Err(Failure::failed(format!("whoever calls {lost} would be shut out"))
+            .with_hint(format!("name all hosts, or none to keep them; to give one up, {anew}"))),
+    }
 }
 
 /// The authority in a directory; a new one if there is none.
