@@ -1,13 +1,14 @@
 //! [`Authority`]: signs certificates, for those who have nobody else to do so.
 //!
-//! Invariants: what it signs is good for servers and for clients, and for the hosts that are named; a key is
-//! made here and leaves only as the PEM that the caller asks for.
+//! Invariants: what it signs goes with its own certificate, and is good for servers and for clients, and for the hosts
+//! that are named; a key is made here and leaves only as the PEM that the caller asks for.
 
 use chrono::{Datelike as _, TimeDelta, Utc};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
 };
+use x509_parser::pem::Pem;
 
 use crate::host::Host;
 
@@ -49,9 +50,23 @@ impl Authority {
         Ok(Self { certificate, key })
     }
 
-    /// One that was [created](Self::create) before, from its PEM.
+    /// One that was [created](Self::create) before, from its PEM, which may hold certificates of others too.
+    /// Fails if none is that of the key: nobody would accept what it signs.
     pub fn from_pem(pem: &Issued) -> Result<Self, AuthorityError> {
-        Ok(Self { certificate: pem.cert.clone(), key: KeyPair::from_pem(&pem.key)? })
+        let key = KeyPair::from_pem(&pem.key)?;
+        let certificates = Pem::iter_from_buffer(pem.cert.as_bytes()).map_while(Result::ok);
+        let mut subjects = certificates.filter_map(|pem| subject_if_of(&key, &pem));
+        match subjects.next() {
+            Some(subject) if subject == format!("CN={NAME}") => {
+                Ok(Self { certificate: pem.cert.clone(), key })
+            }
+            Some(subject) => Err(AuthorityError(format!(
+                "vmemkv has not made the authority {subject:?}: sign with the tool that has"
+            ))),
+            None => Err(AuthorityError(
+                "the authority's key does not go with its certificate: restore both".into(),
+            )),
+        }
     }
 
     /// Its own certificate, which others have to trust, and its key, which nobody else should have.
@@ -76,6 +91,13 @@ impl Authority {
     }
 }
 
+/// Whom a certificate names, if it is one of this key.
+fn subject_if_of(key: &KeyPair, pem: &Pem) -> Option<String> {
+    let certificate = pem.parse_x509().ok()?;
+    let is_of_key = *certificate.public_key().subject_public_key.data == *key.public_key_raw();
+    is_of_key.then(|| certificate.subject().to_string())
+}
+
 /// What its own certificate says.
 fn own() -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::new(Vec::new())?;
@@ -94,4 +116,27 @@ fn ends_after(params: &mut CertificateParams, days: i64) -> Result<(), Authority
     let (month, day) = (u8::try_from(end.month()), u8::try_from(end.day()));
     params.not_after = date_time_ymd(end.year(), month.unwrap_or(1), day.unwrap_or(1));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_signs_only_beside_the_certificate_that_was_made_with_it() {
+        let (own, other) = (Authority::create().unwrap(), Authority::create().unwrap());
+        let beside = |cert| Authority::from_pem(&Issued { cert, ..own.to_pem() });
+        assert!(beside(other.to_pem().cert + &own.certificate).is_ok());
+
+        let mut foreign = super::own().unwrap();
+        foreign.distinguished_name.push(DnType::OrganizationName, "Example");
+        for (cert, reason) in [
+            (other.certificate, "does not go with"),
+            (String::new(), "does not go with"),
+            (foreign.self_signed(&own.key).unwrap().pem(), "O=Example"),
+        ] {
+            let error = beside(cert).err().unwrap().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
 }

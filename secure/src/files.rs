@@ -100,6 +100,14 @@ impl TlsFiles {
         content(&cert, &format!("{needs} ({error})"))
     }
 
+    /// The error of a certificate that is good for a client only.
+    pub(crate) fn of_no_host(&self) -> TlsError {
+        let (cert, _) = self.identity.clone().unwrap_or_default();
+        let needs = "it names no host (subject alternative name), so no caller would accept it: \
+                     make one with `vmemkv cert NAME HOST..`";
+        content(&cert, &needs)
+    }
+
     /// An error of who is trusted.
     pub(crate) fn of_ca(&self, error: &dyn fmt::Display) -> TlsError {
         content(&self.ca, error)

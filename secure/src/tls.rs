@@ -4,13 +4,16 @@
 //! what is in force then, and shows its certificate anew: none is resumed, so whoever is trusted no more
 //! stays until its connection ends, and no longer.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use tokio_rustls::rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use tokio_rustls::rustls::client::{
+    Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name,
+};
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::UnixTime;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
@@ -171,7 +174,20 @@ fn check_own(files: &TlsFiles, pems: &Pems) -> Result<(), TlsError> {
         )) => verify_at(good),
         verified => verified,
     };
-    verified.map_err(|error| files.of_trust(&error))
+    verified.map_err(|error| files.of_trust(&error))?;
+    if names_no_host(own) { Err(files.of_no_host()) } else { Ok(()) }
+}
+
+/// rustls tells the hosts of a certificate only to somebody who asks for another one.
+fn names_no_host(certificate: &CertificateDer<'_>) -> bool {
+    let nobody = Ipv4Addr::UNSPECIFIED.into();
+    match certificate.try_into().and_then(|parsed| verify_server_name(&parsed, &nobody)) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            presented,
+            ..
+        })) => presented.is_empty(),
+        _ => false,
+    }
 }
 
 /// Whom a door asks for a certificate.

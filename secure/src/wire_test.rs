@@ -176,7 +176,7 @@ async fn a_process_takes_no_certificate_of_an_authority_that_it_does_not_trust()
     let running = open().unwrap();
     let before = running.client();
     for days in [-1, 1] {
-        own.write("server", &other.issue("server", &[], days).unwrap());
+        own.write("server", &other.issue("server", &["a.org".parse().unwrap()], days).unwrap());
         for error in [open().err(), running.look().err()] {
             let error = error.unwrap().to_string();
             assert!(error.contains("server.crt: it must be signed by"), "{error}");
@@ -185,6 +185,41 @@ async fn a_process_takes_no_certificate_of_an_authority_that_it_does_not_trust()
     assert!(std::sync::Arc::ptr_eq(&before, &running.client()));
     let both = own.authority.to_pem().cert + &other.to_pem().cert;
     std::fs::write(own.dir.path().join("ca.crt"), both).unwrap();
+    assert!(running.look().unwrap());
+}
+
+#[tokio::test]
+async fn a_process_takes_no_certificate_that_is_not_for_both_ends_of_a_call() {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+    let own = Certificates::new();
+    let open = || Tls::open(own.client(Some("server")), Some(TlsSettings::default().doors()));
+    let running = open().unwrap();
+    let refused = |reason: &str| {
+        for error in [open().err(), running.look().err()] {
+            let error = error.unwrap().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    };
+    own.write("server", &own.authority.issue("server", &[], 1).unwrap());
+    refused("server.crt: it names no host");
+
+    let mut authority = rcgen::CertificateParams::default();
+    authority.distinguished_name.push(rcgen::DnType::CommonName, "vmemkv CA");
+    let key = rcgen::KeyPair::from_pem(&own.authority.to_pem().key).unwrap();
+    let issuer = rcgen::Issuer::new(authority, key);
+    let issue_for = |usages| {
+        let mut params = rcgen::CertificateParams::new(["a.org".to_owned()]).unwrap();
+        params.extended_key_usages = usages;
+        let key = rcgen::KeyPair::generate().unwrap();
+        let cert = params.signed_by(&key, &issuer).unwrap().pem();
+        own.write("server", &Issued { cert, key: key.serialize_pem() });
+    };
+    for usage in [ServerAuth, ClientAuth] {
+        issue_for(vec![usage]);
+        refused("for servers and clients");
+    }
+    issue_for(vec![ServerAuth, ClientAuth]);
     assert!(running.look().unwrap());
 }
 
