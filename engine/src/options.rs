@@ -64,6 +64,19 @@ pub enum Durability {
     Os,
 }
 
+/// When values that are [written once](Options::write_once_bytes) go past the page cache
+/// (`O_DIRECT`). That is faster, but the first read of each waits for the disk. Only with [`Durability::Sync`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum DirectWrites {
+    /// Those of 16 KiB and more, while the values do not fit in memory, and few are read soon after they were written.
+    #[default]
+    Auto,
+    /// All, however much memory there is. Where the file system cannot, they are still written a group at a time.
+    Always,
+    /// All goes through the page cache.
+    Never,
+}
+
 /// How values are stored that get smaller by it. Each record says it for itself: what was written under
 /// another setting stays as it is, and is read as before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -151,6 +164,8 @@ pub struct Options {
     /// them: half of the bytes, and one more sync for each group of writes meanwhile. On a disk that is
     /// almost full, smaller ones too. `usize::MAX`: none, ever.
     pub write_once_bytes: usize,
+    /// When those go past the page cache.
+    pub direct_writes: DirectWrites,
     /// How much larger than the live values the files may be on a disk with room, in percent: dead
     /// space, log and all. Beyond it writers wait for what reclaims space. More of it means fewer
     /// copies. Small data is allowed more.
@@ -193,6 +208,7 @@ impl Default for Options {
             checkpoint_wal_bytes: 512 << 20,
             wal_keep_bytes: 256 << 20,
             write_once_bytes: 16 << 10,
+            direct_writes: DirectWrites::Auto,
             dead_space_percent: 48,
             order_at_rest_bytes: 256 << 20,
             background: true,

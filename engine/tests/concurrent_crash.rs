@@ -12,8 +12,8 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use vmemkv_engine::io::testing::{CrashDisk, PowerCut};
 use vmemkv_engine::{
-    Condition, Continue, DefragmentOptions, Engine, MergeShards, Operation, Options, ScanOptions,
-    ShardId, SplitShard,
+    Condition, Continue, DefragmentOptions, DirectWrites, Engine, MergeShards, Operation, Options,
+    ScanOptions, ShardId, SplitShard,
 };
 
 use crate::support::{compressing, cut_to, fast_dir, noise};
@@ -296,5 +296,11 @@ fn ff27_nothing_shown_is_lost_with_default_options() {
 #[test]
 fn nothing_shown_is_lost_without_inline_values_and_written_once() {
     let options = Options { write_once_bytes: 100, inline: false, bloom: false, ..small() };
+    run(seed(), &options, 40);
+}
+
+#[test]
+fn nothing_shown_is_lost_when_written_past_the_page_cache() {
+    let options = Options { write_once_bytes: 100, direct_writes: DirectWrites::Always, ..small() };
     run(seed(), &options, 40);
 }

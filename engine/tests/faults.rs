@@ -11,8 +11,8 @@ use std::sync::Arc;
 use shard_change::ShardChange;
 use vmemkv_engine::io::testing::{CrashDisk, Fault, FaultDisk, Operation as Io, PowerCut};
 use vmemkv_engine::{
-    Compression, Condition, Continue, DefragmentOptions, Engine, ErrorKind, KeyRange, Lsn,
-    Operation, Options, ShardId, State,
+    Compression, Condition, Continue, DefragmentOptions, DirectWrites, Engine, ErrorKind, KeyRange,
+    Lsn, Operation, Options, ShardId, State,
 };
 
 use crate::support::{
@@ -27,6 +27,7 @@ struct Faulty {
     engine: Option<Engine>,
     /// How often it was opened: every other time it stores values compressed.
     opened: usize,
+    direct_writes: DirectWrites,
     history: History,
     /// How many shards there may be.
     shards: Vec<usize>,
@@ -50,6 +51,7 @@ impl Faulty {
             disk,
             engine: None,
             opened: 0,
+            direct_writes: DirectWrites::Never,
             history: History::default(),
             shards: vec![1],
             stopped: None,
@@ -65,7 +67,8 @@ impl Faulty {
         }
         let compression = [Compression::Lz4, Compression::None][self.opened % 2];
         self.opened += 1;
-        self.engine = Engine::open_on(self.disk.clone(), Options { compression, ..options() }).ok();
+        let options = Options { compression, direct_writes: self.direct_writes, ..options() };
+        self.engine = Engine::open_on(self.disk.clone(), options).ok();
         if let Some(engine) = &self.engine {
             // What the last life had not made durable may be gone now, and stays gone.
             let count = self.history.check(&contents(engine), 0, &self.at);
@@ -289,8 +292,8 @@ impl Faulty {
 }
 
 /// How many disk operations of these kinds the workload has.
-fn operations(kinds: &[Io]) -> u64 {
-    let mut run = Faulty::new("without faults".into());
+fn operations(kinds: &[Io], direct_writes: DirectWrites) -> u64 {
+    let mut run = Faulty { direct_writes, ..Faulty::new("without faults".into()) };
     run.run();
     kinds.iter().map(|kind| run.disk.count(*kind)).sum()
 }
@@ -302,13 +305,16 @@ fn sweep(name: &str, kinds: &[Io], step: usize, fault: impl Fn(u64) -> Fault) {
     let step = if all { 1 } else { step };
     let first = seed(name) % step as u64;
     watchdog(name, if all { 3600 } else { 300 }, || {
-        let count = operations(kinds);
-        assert!(count > 100, "{count} operations");
-        for n in (first..count).step_by(step) {
-            let mut run = Faulty::new(format!("{name}: operation {n} of {count}"));
-            run.disk.inject(fault(n));
-            run.run();
-            run.heal();
+        for direct_writes in [DirectWrites::Never, DirectWrites::Always] {
+            let count = operations(kinds, direct_writes);
+            assert!(count > 100, "{count} operations");
+            for n in (first..count).step_by(step) {
+                let at = format!("{name}, {direct_writes:?} direct: operation {n} of {count}");
+                let mut run = Faulty { direct_writes, ..Faulty::new(at) };
+                run.disk.inject(fault(n));
+                run.run();
+                run.heal();
+            }
         }
     });
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use vmemkv_engine::io::Disk;
 use vmemkv_engine::io::testing::{CrashDisk, Fault, FaultDisk, Operation as Io, PowerCut};
-use vmemkv_engine::{Engine, ErrorKind, KeyRange, Operation, Options, TryGet, offline};
+use vmemkv_engine::{
+    DirectWrites, Engine, ErrorKind, KeyRange, Operation, Options, TryGet, offline,
+};
 
 use crate::support::{
     self, Bench, Model, contents, cut_to, difference, fast_dir, last_cut_to, put, put_durable,
@@ -28,8 +30,17 @@ const LENGTHS: [usize; 9] = [20, 299, 300, 1000, 4000, 5000, 20_000, 70_000, 300
 /// there as a whole or not at all.
 #[test]
 fn what_was_acknowledged_survives_a_cut_at_every_sync() {
-    watchdog("sweep", 300, || {
-        let bench = Bench::new(options());
+    sweep(DirectWrites::Never);
+}
+
+#[test]
+fn so_does_what_was_written_past_the_page_cache() {
+    sweep(DirectWrites::Always);
+}
+
+fn sweep(direct_writes: DirectWrites) {
+    watchdog("sweep", 300, move || {
+        let bench = Bench::new(Options { direct_writes, ..options() });
         let engine = &bench.engine;
         // What each key was, and from which sync on it must be there.
         let mut history: Vec<(usize, Vec<u8>, Vec<u8>)> = Vec::new();

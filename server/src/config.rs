@@ -19,7 +19,7 @@ mod engine_config;
 mod limits_config;
 
 pub use durability::Durability;
-pub use engine_config::{Compression, EngineConfig, ReadPolicy, Visibility};
+pub use engine_config::{Compression, DirectWrites, EngineConfig, ReadPolicy, Visibility};
 pub use limits_config::LimitsConfig;
 
 /// The configuration of a server.

@@ -40,7 +40,8 @@ mod transport;
 mod turn;
 
 pub use config::{
-    Compression, Config, Durability, EngineConfig, LimitsConfig, ReadPolicy, Visibility,
+    Compression, Config, DirectWrites, Durability, EngineConfig, LimitsConfig, ReadPolicy,
+    Visibility,
 };
 pub use error::{Error, Result};
 pub use opening::OnOpening;

@@ -133,7 +133,7 @@ impl Core {
         // 3.
         let mark = self.store.value_log.begin_base(&empty_segments);
         self.stripes.pass();
-        self.store.value_log.publish_base(&mark);
+        self.store.value_log.publish_base(&mark).map_err(|error| self.poisoned_by(error))?;
         report.base_us = clock.lap_us();
         // 4. If it fails the shards stay frozen: a published merge has dropped its tombstones.
         self.wal.wait(freeze_lsn)?;

@@ -230,6 +230,15 @@ impl File for CapacityFile {
         self.growing(end, || self.inner.write_at(offset, bytes))
     }
 
+    fn write_direct(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        let end = offset + pages.len() as u64;
+        self.growing(end, || self.inner.write_direct(offset, pages))
+    }
+
+    fn can_write_direct(&self) -> bool {
+        self.inner.can_write_direct()
+    }
+
     fn allocate(&self, len: u64) -> io::Result<()> {
         self.growing(len, || self.inner.allocate(len))
     }

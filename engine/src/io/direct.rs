@@ -1,4 +1,4 @@
-//! [`Direct`]: reads that go past the page cache (`O_DIRECT`).
+//! [`Direct`]: reads that go past the page cache (`O_DIRECT`); and [an opening for such writes](open_for_writes).
 //!
 //! Invariants: it is a short cut only, whoever gets no answer here reads as usual and hears of errors there; it sees all
 //! that was written before, since the kernel writes dirty pages out first; it takes at most a quarter of the files that
@@ -24,8 +24,7 @@ pub struct Direct {
 impl Direct {
     /// None where the file system has no such reads, or descriptors are short.
     pub(super) fn open(file: &fs::File) -> Option<Self> {
-        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let file = fs::File::options().read(true).custom_flags(libc::O_DIRECT).open(path).ok()?;
+        let file = reopen(file, fs::File::options().read(true))?;
         // A new descriptor is the lowest that is free.
         let in_use = u64::try_from(file.as_raw_fd()).ok()?;
         getrlimit(Resource::Nofile)
@@ -49,6 +48,17 @@ impl Direct {
         buffer.copy_from_slice(read.get(before..before + buffer.len())?);
         Some(())
     }
+}
+
+/// Another opening of a file, for writes of whole pages. Readers see what it has written, since the kernel drops those pages from
+/// the cache before and after, or else fails the next sync. Only file systems that name their alignment, as ext4 and XFS do, are
+/// relied on for that.
+pub(super) fn open_for_writes(file: &fs::File) -> Option<fs::File> {
+    reopen(file, fs::File::options().write(true)).filter(|file| alignment(file).is_some())
+}
+
+fn reopen(file: &fs::File, options: &mut fs::OpenOptions) -> Option<fs::File> {
+    options.custom_flags(libc::O_DIRECT).open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }
 
 /// What the file system asks for, if it says (Linux 6.1). Of a small record most of a page would be read for nothing.

@@ -52,6 +52,12 @@ impl HugePage {
         self.0
     }
 
+    /// All of it.
+    pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
+        // SAFETY: mapped, never uninitialised, and `self` is borrowed uniquely.
+        unsafe { std::slice::from_raw_parts_mut(self.0.as_ptr(), Self::BYTES) }
+    }
+
     /// Says whether it is wanted as one page. Some systems have none such.
     pub(crate) fn keep_whole(&self, is_wanted: bool) {
         let advice = if is_wanted { Advice::LinuxHugepage } else { Advice::LinuxNoHugepage };

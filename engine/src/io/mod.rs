@@ -93,6 +93,15 @@ pub trait File: Send + Sync {
     }
     /// Writes all of `bytes` at `offset`.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Like [`write_at`](Self::write_at), for whole pages from memory that begins with one: past the page cache, where that can
+    /// be done. Nobody may write to the file through the cache meanwhile. Durable only by a sync.
+    fn write_direct(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        self.write_at(offset, pages)
+    }
+    /// Whether such writes do go past the page cache.
+    fn can_write_direct(&self) -> bool {
+        false
+    }
     /// Makes blocks for `[0, len)` and sets the length, so that later stores cannot run out of
     /// space.
     fn allocate(&self, len: u64) -> io::Result<()>;

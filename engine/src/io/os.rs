@@ -28,7 +28,12 @@ impl OsDisk {
 
     fn open_with(&self, path: &Path, options: &fs::OpenOptions) -> io::Result<Arc<dyn File>> {
         let path = self.root.join(path);
-        Ok(Arc::new(OsFile { file: options.open(&path)?, path, direct: OnceLock::new() }))
+        Ok(Arc::new(OsFile {
+            file: options.open(&path)?,
+            path,
+            direct: OnceLock::new(),
+            direct_writer: OnceLock::new(),
+        }))
     }
 }
 
@@ -148,6 +153,14 @@ struct OsFile {
     path: PathBuf,
     /// Opened when it is first needed.
     direct: OnceLock<Option<Direct>>,
+    /// Likewise.
+    direct_writer: OnceLock<Option<fs::File>>,
+}
+
+impl OsFile {
+    fn direct_writer(&self) -> Option<&fs::File> {
+        self.direct_writer.get_or_init(|| super::direct::open_for_writes(&self.file)).as_ref()
+    }
 }
 
 impl File for OsFile {
@@ -199,6 +212,14 @@ impl File for OsFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all_at(bytes, offset)
+    }
+
+    fn write_direct(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        self.direct_writer().unwrap_or(&self.file).write_all_at(pages, offset)
+    }
+
+    fn can_write_direct(&self) -> bool {
+        self.direct_writer().is_some()
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {

@@ -56,9 +56,7 @@ impl Deref for ReadBuffer {
 
 impl DerefMut for ReadBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
-        let Some(page) = &self.0 else { return &mut [] };
-        // SAFETY: as above, and `self` is borrowed uniquely.
-        unsafe { slice::from_raw_parts_mut(page.start().as_ptr(), Self::BYTES) }
+        self.0.as_mut().map_or(&mut [], HugePage::bytes_mut)
     }
 }
 

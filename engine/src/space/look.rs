@@ -148,6 +148,7 @@ impl Core {
         space.is_short.store(headroom < short_below, Ordering::Relaxed);
         let is_full = !is_debt && headroom < 2 * limits.reclaim_below;
         self.wal.gather(if is_full { GATHER_US } else { 0 });
+        log.set_exceeds_memory(values.live_bytes > space.memory_bytes);
         log.set_once_from(match options.write_once_bytes {
             never @ usize::MAX => never,
             once if is_full => once.min(ONCE_BYTES_WHEN_FULL),

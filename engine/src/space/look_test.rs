@@ -137,3 +137,16 @@ fn defragment_hands_large_copies_to_the_device_at_once_only_when_space_is_short(
     };
     assert_eq!([false, true].map(handed_over), [false, true]);
 }
+
+#[test]
+fn values_are_written_past_the_page_cache_once_they_exceed_the_memory() {
+    let dir = scratch_dir();
+    let mut core = recovery::open(Arc::new(OsDisk::new(dir.path())), Options::for_tests()).unwrap();
+    core.space.memory_bytes = 40_000;
+    let is_direct_after = |turn| {
+        put(&core, turn).unwrap();
+        core.look_at_disk();
+        core.store.value_log.writes_direct()
+    };
+    assert_eq!([0, 1, 2].map(is_direct_after), [false, false, true]);
+}

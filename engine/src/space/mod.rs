@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use crate::core::Core;
 use crate::error::{Error, ErrorKind, Result};
 use crate::io::Disk;
+use crate::memory::memory_limit_bytes;
 use crate::options::Options;
 use crate::stats::{Counters, DiskStats};
 use crate::sync::primitives::Mutex;
@@ -54,6 +55,8 @@ const MOST_GIVEN_BACK_US: u64 = 250_000;
 /// relaxed: hints, nothing is ordered by them.
 pub(crate) struct Space {
     total: u64,
+    /// What the process may have, the page cache included.
+    memory_bytes: u64,
     opened: Instant,
     refused: AtomicBool,
     pause_us: AtomicU64,
@@ -94,6 +97,7 @@ impl Space {
     pub(crate) fn new(total: u64, options: &Options) -> Self {
         Self {
             total,
+            memory_bytes: memory_limit_bytes().unwrap_or(u64::MAX),
             opened: Instant::now(),
             refused: false.into(),
             pause_us: 0.into(),

@@ -66,8 +66,10 @@ impl ValueLog {
     }
 
     /// Lets readers read below the new lengths without the sequence lock. Every stripe has been
-    /// passed since [`begin_base`](Self::begin_base): no writer is below any more.
-    pub(crate) fn publish_base(&self, mark: &BaseMark) {
+    /// passed since [`begin_base`](Self::begin_base): no writer is below any more. An error is
+    /// one of a write; nothing is published then.
+    pub(crate) fn publish_base(&self, mark: &BaseMark) -> Result<()> {
+        self.unsynced.buffer.drain()?;
         for base in &mark.bases {
             if let Some(segment) = self.segment(base.segment) {
                 // With the Acquire of readers: they see all stores below. Never back: copies may
@@ -75,6 +77,7 @@ impl ValueLog {
                 segment.base.fetch_max(base.base_bytes, Ordering::Release);
             }
         }
+        Ok(())
     }
 
     /// Makes everything below the new lengths durable, and the names of the files. `between` is

@@ -4,7 +4,7 @@
 //! as large as the aligned writes that made them: records that end anywhere leave many small ones, each of which costs
 //! the kernel and the device time at the sync.
 //!
-//! Invariant: zeros go only where the tail had not been, under the tail's lock, so no record is there yet.
+//! Invariant: zeros go only where the tail had not been, during the writer's [turn](super::write_buffer::Turn), so no record is there yet.
 
 use std::ops::Range;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Access, Location, ValueLog, record, seqlock};
 use crate::io::testing::scratch_dir;
 use crate::io::{Disk, OsDisk};
-use crate::options::Options;
+use crate::options::{DirectWrites, Options};
 use crate::sync::epoch;
 use crate::sync::explore::explore;
 use crate::sync::primitives::atomic::{AtomicU64, Ordering};
@@ -96,7 +96,7 @@ fn explore_b16_a_segment_is_not_reused_under_a_reader() {
                 // A checkpoint.
                 let empty = log.empty_segments();
                 let mark = log.begin_base(&empty);
-                log.publish_base(&mark);
+                log.publish_base(&mark).unwrap();
                 log.sync_base(&mark, &|_| ()).unwrap();
                 log.free(&empty);
                 // Others take what is free.
@@ -108,5 +108,35 @@ fn explore_b16_a_segment_is_not_reused_under_a_reader() {
         });
         threads.push(writer);
         threads.into_iter().for_each(|thread| thread.join().unwrap());
+    });
+}
+
+/// Two writers read each other's newest record, over the ends of segments, while the flusher drains.
+#[test]
+fn explore_a_record_is_in_the_write_buffer_or_in_its_file() {
+    explore("write buffer", 300, || {
+        let dir = scratch_dir();
+        let options = Options {
+            value_segment_bytes: SEGMENT,
+            value_log_max_bytes: 64 * SEGMENT,
+            direct_writes: DirectWrites::Always,
+            ..Options::for_tests()
+        };
+        let disk = Arc::new(OsDisk::new(dir.path()));
+        let log = Arc::new(ValueLog::open(disk, &options, &[]).unwrap());
+        let index = Arc::new(AtomicU64::new(0));
+        let writers = [(); 2].map(|()| {
+            let (log, index) = (Arc::clone(&log), Arc::clone(&index));
+            thread::spawn(move || {
+                for _ in 0..3 {
+                    let stored = log.store_once(KEY, Value::lasting(&[7; 3000])).unwrap();
+                    index.store(stored.count().location, Ordering::Release);
+                    let newest = Location(index.load(Ordering::Acquire));
+                    assert_eq!(log.read_full_verify(newest, KEY, &epoch::pin()).unwrap(), 3000);
+                }
+            })
+        });
+        (0..2).for_each(|_| log.unsynced.sync(&|| Ok(())).unwrap());
+        writers.into_iter().for_each(|thread| thread.join().unwrap());
     });
 }

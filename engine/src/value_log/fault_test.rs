@@ -63,7 +63,7 @@ fn a_failed_sync_is_for_good_and_begins_where_the_last_one_ended() {
     make_base(&log, &[]);
     put(&log, b"b", b"2");
     let mark = log.begin_base(&[]);
-    log.publish_base(&mark);
+    log.publish_base(&mark).unwrap();
     faults.inject(Fault::new(&[Operation::Sync], libc::EIO));
     assert_eq!(log.sync_base(&mark, &|_| ()).unwrap_err().kind(), ErrorKind::Io);
     assert_eq!(log.segment(0).unwrap().synced.load(Ordering::Relaxed), 8192);
@@ -90,7 +90,7 @@ fn a_base_survives_every_power_cut_also_after_a_mark_that_was_not_synced() {
             count = add(&log, &mut random);
         }
         let mark = log.begin_base(&[]);
-        log.publish_base(&mark);
+        log.publish_base(&mark).unwrap();
         if round % 2 == 1 {
             log.sync_base(&mark, &|_| ()).unwrap();
             marks.push((crash.crash_points(), ValueLog::bases(&mark), count));
@@ -302,7 +302,7 @@ fn c09_any_operation_may_fail_and_another_open_finds_all() {
         {
             let new = log.write(allocation, b"key", Value::lasting(&[stored.len() as u8; 100]));
             let mark = log.begin_base(&[]);
-            log.publish_base(&mark);
+            log.publish_base(&mark).unwrap();
             if log.sync_base(&mark, &|_| ()).is_ok() {
                 bases = ValueLog::bases(&mark);
                 stored.push(new);

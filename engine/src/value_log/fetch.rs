@@ -166,6 +166,10 @@ impl ValueLog {
         fetch: &mut Fetch<'a>,
     ) {
         let (Some(&first), Some(&last)) = (stretch.first(), stretch.last()) else { return };
+        if self.is_buffered(segment, last) {
+            // The disk has something else there. Its reader brings it to the file.
+            return;
+        }
         let (file, within) = (&*segment.file, u64::from(segment.within(first)));
         let len = last.end() - first.offset();
         // Small ones that lie together come in one page.

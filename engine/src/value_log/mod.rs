@@ -18,11 +18,11 @@
 //!   under way, the caller said so (`free`), and every reader that was pinned then is gone;
 //! - in a segment of records that are written once nothing is changed in place: see `once`;
 //! - nothing but [`Allocation`]s is written to without the sequence lock, and each byte of them before
-//!   anybody reads or changes it. Only in a replay does the index point to what is not written yet: see
-//!   [`TailWriter`].
+//!   anybody reads or changes it. The index points to what its file has not got yet only above the base: in a replay
+//!   ([`TailWriter`]), and while the `write_buffer` holds it.
 //!
-//! Lock order: the tail's lock, then that of the epochs or of a segment's dead records. None is held during a wait,
-//! except that a roll to a new segment makes it under the tail's lock.
+//! Lock order: the write buffer's, the tail's, then that of the epochs or of a segment's dead records. None is held during a wait,
+//! except that a roll to a new segment makes it under the tail's lock, and the buffer is written under its own.
 
 mod admission;
 mod base;
@@ -61,6 +61,11 @@ mod tail_writer;
 mod value_log_test;
 #[cfg(test)]
 mod write_back_test;
+mod write_buffer;
+#[cfg(test)]
+#[cfg(not(shuttle))]
+mod write_buffer_test;
+mod write_policy;
 
 use crate::sync::primitives::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -91,6 +96,7 @@ pub(crate) use self::fetch::{Fetch, Fetched};
 use self::mapping::Mapping;
 use self::segment::Segment;
 use self::tail::Tail;
+use self::write_policy::WritePolicy;
 use crate::error::{Error, Result};
 use crate::io::Disk;
 use crate::options::{Clock, ReadPolicy};
@@ -101,6 +107,7 @@ pub(crate) struct ValueLog {
     disk: Arc<dyn Disk>,
     segment_bytes: u64,
     read_policy: ReadPolicy,
+    write_policy: WritePolicy,
     mapping: Mapping,
     /// By number. Set once, when the file is mapped.
     segments: Box<[OnceLock<Box<Segment>>]>,

@@ -20,11 +20,13 @@ use crate::sync::primitives::Mutex;
 use crate::sync::primitives::atomic::{AtomicBool, Ordering};
 
 use super::ValueLog;
+use super::blank::Advance;
 use super::location::Location;
 use super::placement::{LARGE_RECORD_BYTES, PAGE};
-use super::record::{HEADER, Record, check_record, crc_of_record, encode_header};
+use super::record::{HEADER, Record, allocated_len, check_record, crc_of_record, encode_header};
 use super::segment::{FOLDER, Segment, check_file, is_ours, path_of};
 use super::tail::{Allocation, Purpose};
+use super::write_buffer::WriteBuffer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::io::{Disk, File};
 use crate::types::{Value, ValueAt};
@@ -39,6 +41,8 @@ const HANDED_BYTES: u64 = 256 << 10;
 pub(crate) struct Unsynced {
     disk: Arc<dyn Disk>,
     list: Mutex<List>,
+    /// What of it the files have not got yet.
+    pub(super) buffer: WriteBuffer,
     /// The list has something. Relaxed: set before a log record is published, which the flusher
     /// sees before it looks here; cleared under the list's lock.
     any: AtomicBool,
@@ -62,6 +66,7 @@ impl Unsynced {
         Self {
             disk,
             list: Mutex::default(),
+            buffer: WriteBuffer::new(),
             any: false.into(),
             is_crowded: false.into(),
             failed: false.into(),
@@ -103,7 +108,7 @@ impl Unsynced {
     }
 
     /// Whether many records share a sync, as far as the last one shows.
-    pub(super) fn is_crowded(&self) -> bool {
+    fn is_crowded(&self) -> bool {
         self.is_crowded.load(Ordering::Relaxed)
     }
 
@@ -124,6 +129,7 @@ impl Unsynced {
         }
         let sync = || {
             first()?;
+            self.buffer.drain()?;
             for (file, range) in &ranges {
                 file.sync_range(range.start, range.end - range.start)
                     .map_err(|error| Error::sync(file.path(), &error))?;
@@ -185,6 +191,11 @@ impl ValueLog {
         self.once_from.store(bytes, Ordering::Relaxed);
     }
 
+    /// Says whether the live values are more than the memory of the process.
+    pub(crate) fn set_exceeds_memory(&self, exceeds: bool) {
+        self.write_policy.set_exceeds_memory(exceeds);
+    }
+
     /// Whether a value of this length is to be written once.
     pub(crate) fn is_once(&self, value_len: usize) -> bool {
         value_len >= self.once_from.load(Ordering::Relaxed)
@@ -196,25 +207,68 @@ impl ValueLog {
     /// Through the file, not the mapping: a store through a mapping makes all of a large page of the
     /// cache dirty, which would be written again for each group of the log.
     pub(crate) fn store_once(&self, key: &[u8], value: Value<'_>) -> Result<Stored<'_>> {
-        let allocation = self.allocate_for(Purpose::Once, key.len(), value.bytes.len())?;
+        let len = allocated_len(key.len(), value.bytes.len());
+        let header = encode_header(key, value, len);
+        let mut turn = self.unsynced.buffer.turn();
+        let allocation = self.allocate_len(Purpose::Once, len)?;
         let (segment, location) = (allocation.segment(), allocation.location());
         let Some(file) = allocation.file() else {
             return Err(Error::new(ErrorKind::Io, "a segment of this kind has no file"));
         };
-        let header = encode_header(key, value, location.allocated());
-        let (front, behind) = record_to_write(&header, key, value.bytes);
         let start = u64::from(segment.within(location));
-        let mut at = start;
-        for bytes in [&front[..], behind] {
-            if !bytes.is_empty() {
-                let written = file.write_at(at, bytes);
-                written.map_err(|error| Error::io("write", file.path(), &error))?;
-                at += bytes.len() as u64;
-            }
+        self.write_policy.note_write();
+        let suits = || len >= LARGE_RECORD_BYTES && file.can_write_direct();
+        let is_buffered = self.write_policy.is_direct(suits)
+            && turn.add(segment, file, location, [&header, key, value.bytes])?;
+        if !is_buffered {
+            turn.end()?;
+            self.advance(segment, start..start + len).blank(&**file);
+            drop(turn);
+            let (front, behind) = record_to_write(&header, key, value.bytes);
+            self.write_cached(&**file, start, [&front, behind])?;
         }
-        self.unsynced.hand_over(&**file, start..at);
-        self.unsynced.add(file, start..at, 1);
+        self.unsynced.add(file, start..start + len, 1);
         Ok(Stored { allocation, crc: crc_of_record(&header) })
+    }
+
+    fn advance(&self, segment: &Segment, record: Range<u64>) -> Advance {
+        Advance {
+            from: record.start,
+            end: record.end,
+            segment_bytes: self.segment_bytes,
+            // Relaxed: changed under the tail's lock, and not while the segment is open.
+            may_hold_old: segment.may_hold_old.load(Ordering::Relaxed),
+            is_crowded: self.unsynced.is_crowded(),
+        }
+    }
+
+    /// Writes a record into the page cache.
+    fn write_cached(&self, file: &dyn File, start: u64, parts: [&[u8]; 2]) -> Result<()> {
+        let mut at = start;
+        for bytes in parts.into_iter().filter(|bytes| !bytes.is_empty()) {
+            file.write_at(at, bytes).map_err(|error| Error::io("write", file.path(), &error))?;
+            at += bytes.len() as u64;
+        }
+        self.unsynced.hand_over(file, start..at);
+        Ok(())
+    }
+
+    /// Whether a record is still in the write buffer: its file, and the page cache, have something else there.
+    #[inline]
+    pub(super) fn is_buffered(&self, segment: &Segment, at: Location) -> bool {
+        // Relaxed: set before any record there was published.
+        segment.once.load(Ordering::Relaxed) && self.unsynced.buffer.holds(segment, at)
+    }
+
+    /// Sees to it that the file has a record. A failure is for good, as if the flusher had met it.
+    pub(super) fn bring_to_file(&self, segment: &Segment, at: Location) -> Result<()> {
+        if !self.is_buffered(segment, at) {
+            return Ok(());
+        }
+        self.unsynced.buffer.drain().map_err(|error| {
+            self.unsynced.failed.store(true, Ordering::Relaxed);
+            Error::new(ErrorKind::ReadOnly, error.message())
+        })
     }
 
     /// Whether the record that the log refers to is there, as far as the disk says.
@@ -224,6 +278,9 @@ impl ValueLog {
 
     /// The value that the log refers to, for readers of the log: the segment may hold other records by now.
     pub(crate) fn value_of_reference(&self, key: &[u8], at: ValueAt) -> Result<Option<Vec<u8>>> {
+        if !self.is_among_base(Location(at.location)) {
+            self.write_policy.note_read();
+        }
         let Some(bytes) = self.record_of_reference(key, at)? else { return Ok(None) };
         let value = Record::decode(&bytes).and_then(Record::to_value);
         value.map(Some).map_err(|what| self.bad_record(Location(at.location), what))
@@ -236,7 +293,10 @@ impl ValueLog {
         let Some(range) = self.range_of(location) else { return Ok(None) };
         let number = self.segment_of(location);
         let file = match self.segment(number) {
-            Some(segment) => Arc::clone(&segment.file),
+            Some(segment) => {
+                self.bring_to_file(segment, location)?;
+                Arc::clone(&segment.file)
+            }
             None => match self.open_unknown(number)? {
                 Some(file) => file,
                 None => return Ok(None),

@@ -19,6 +19,7 @@ use super::once::Unsynced;
 use super::placement::PAGE;
 use super::segment::{self, FOLDER, Segment, check_file, number_of, path_of};
 use super::tail::Tail;
+use super::write_policy::WritePolicy;
 use crate::error::{Error, ErrorKind, Result};
 use crate::io::{Disk, File, create_dir_durable};
 use crate::options::{Options, ReadPolicy};
@@ -81,6 +82,7 @@ impl ValueLog {
         let log = ValueLog {
             segment_bytes,
             read_policy: options.read_policy,
+            write_policy: WritePolicy::new(options),
             mapping,
             segments: (0..count).map(|_| OnceLock::new()).collect(),
             tail: Mutex::new(Tail::default()),

@@ -27,6 +27,11 @@ impl ValueLog {
         self.mapping.is_resident(at.offset(), at.allocated())
     }
 
+    /// Whether large records would be written past the page cache.
+    pub(crate) fn writes_direct(&self) -> bool {
+        self.write_policy.is_direct(|| true)
+    }
+
     /// Windows of runs, and records that scans have asked for ahead.
     pub(crate) fn scan_reads(&self) -> u64 {
         self.scan_admission.reads()

@@ -88,6 +88,15 @@ impl ValueLog {
             let (packed, expiry_ms) = read.map_err(wrong)?;
             return Ok((copied(out, 0..out.len(), packed).map_err(wrong)?, expiry_ms));
         }
+        // Acquire: with the Release of who raises it; what lies below does not change any more.
+        let base = u64::from(segment.base.load(Ordering::Acquire));
+        // In a segment where nothing is changed in place there are records above the base, and beside them what may
+        // still be written.
+        let is_among_base = within + location.allocated() <= base;
+        if !is_among_base {
+            self.write_policy.note_read();
+            self.bring_to_file(segment, location)?;
+        }
         let known_resident = match access {
             // It comes from the disk, though it may be there by now.
             Access::Fetched => Some(false),
@@ -114,11 +123,6 @@ impl ValueLog {
             _ => known_resident.unwrap_or_else(|| self.base_is_resident(segment, within, location)),
         };
         let path = decide(self.read_policy, way, location.allocated(), is_resident);
-        // Acquire: with the Release of who raises it; what lies below does not change any more.
-        let base = u64::from(segment.base.load(Ordering::Acquire));
-        // In a segment where nothing is changed in place there are records above the base, and beside them what may
-        // still be written.
-        let is_among_base = within + location.allocated() <= base;
         match (path, scan) {
             (ReadPath::Window, Some((way, reader))) if is_among_base => {
                 let bytes = self.read_window(reader, way, segment, location, base)?;
@@ -213,7 +217,8 @@ impl ValueLog {
             // The read answers at once, with an error.
             return true;
         };
-        if !self.base_is_resident(segment, within, location) {
+        if self.is_buffered(segment, location) || !self.base_is_resident(segment, within, location)
+        {
             return false;
         }
         // Relaxed: a guess. The read checks what it finds.
@@ -241,6 +246,7 @@ impl ValueLog {
         guard: &Guard,
     ) -> Result<usize> {
         let (segment, within) = self.locate(location)?;
+        self.bring_to_file(segment, location)?;
         let mut bytes = Vec::new();
         if is_base(segment, within, location) {
             copy(&*segment.file, within, location, &mut bytes)?;

@@ -224,9 +224,14 @@ impl Segment {
         self.pending.fetch_sub(1, Ordering::Release);
     }
 
+    /// Allocations under way. Acquire: with `end_pending`.
+    pub(super) fn pending(&self) -> u32 {
+        self.pending.load(Ordering::Acquire)
+    }
+
     /// Whether nothing points or will point into the segment, as long as nothing is allocated.
     pub(super) fn is_empty(&self) -> bool {
-        self.pending.load(Ordering::Acquire) == 0 && self.live() == 0
+        self.pending() == 0 && self.live() == 0
     }
 
     /// Bytes above the floor.

@@ -11,7 +11,6 @@ use crate::sync::primitives::atomic::Ordering;
 use std::sync::Arc;
 
 use super::ValueLog;
-use super::blank::Advance;
 use super::location::Location;
 use super::once::record_to_write;
 use super::placement::{PAGE, place};
@@ -166,20 +165,10 @@ impl ValueLog {
     /// A place for a record. Under the key's stripe. Fails with [`ErrorKind::DiskFull`] when a new
     /// segment is needed and cannot be made; nothing is changed then.
     pub(crate) fn allocate(&self, key_len: usize, value_len: usize) -> Result<Allocation<'_>> {
-        self.allocate_for(Purpose::Records, key_len, value_len)
+        self.allocate_len(Purpose::Records, record::allocated_len(key_len, value_len))
     }
 
-    /// The same for a purpose.
-    pub(super) fn allocate_for(
-        &self,
-        purpose: Purpose,
-        key_len: usize,
-        value_len: usize,
-    ) -> Result<Allocation<'_>> {
-        self.allocate_len(purpose, record::allocated_len(key_len, value_len))
-    }
-
-    /// The same for so many bytes.
+    /// The same for a purpose and so many bytes.
     pub(super) fn allocate_len(&self, purpose: Purpose, len: u64) -> Result<Allocation<'_>> {
         if len > self.segment_bytes - PAGE {
             let limit = self.segment_bytes - PAGE;
@@ -209,17 +198,6 @@ impl ValueLog {
         segment.written_at_bytes.store(allocated, Ordering::Relaxed);
         let location = Location::new(segment.start + start, len);
         let file = if purpose == Purpose::Once { tail.once.file.clone() } else { None };
-        if let Some(file) = &file {
-            let advance = Advance {
-                from,
-                end: start + len,
-                segment_bytes: self.segment_bytes,
-                // Relaxed: changed under the tail's lock.
-                may_hold_old: segment.may_hold_old.load(Ordering::Relaxed),
-                is_crowded: self.unsynced.is_crowded(),
-            };
-            advance.blank(&**file);
-        }
         Some(Allocation { segment, location, file, is_filled: false })
     }
 

@@ -69,7 +69,7 @@ pub(super) fn get(log: &ValueLog, location: Location, key: &[u8]) -> Vec<u8> {
 
 pub(super) fn make_base(log: &ValueLog, empty: &[u32]) -> Vec<SegmentBase> {
     let mark = log.begin_base(empty);
-    log.publish_base(&mark);
+    log.publish_base(&mark).unwrap();
     log.sync_base(&mark, &|_| ()).unwrap();
     ValueLog::bases(&mark)
 }
@@ -221,7 +221,7 @@ fn base_and_tail_never_share_a_page() {
     let new = put(&log, b"b", b"2");
     assert_eq!(new.offset(), 8192);
     assert!(log.is_tail(new));
-    log.publish_base(&mark);
+    log.publish_base(&mark).unwrap();
     log.sync_base(&mark, &|_| ()).unwrap();
     log.overwrite(new, b"b", Value::expiring(b"3", 7));
     assert_eq!(get(&log, new, b"b"), b"3");
@@ -412,7 +412,7 @@ fn readers_see_whole_values_while_writers_overwrite_and_bases_are_made() {
                 let empty = log.empty_segments();
                 let mark = log.begin_base(&empty);
                 drop(stripe.lock());
-                log.publish_base(&mark);
+                log.publish_base(&mark).unwrap();
                 log.sync_base(&mark, &|_| ()).unwrap();
                 log.free(&empty);
             }

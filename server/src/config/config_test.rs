@@ -68,4 +68,13 @@ fn options_are_managed_and_follow_the_engine() {
         let config = serde_json::from_str::<Config>(&config).unwrap();
         assert_eq!(config.engine.to_options().compression, compression);
     }
+    for (name, direct_writes) in [
+        ("auto", vmemkv_engine::DirectWrites::Auto),
+        ("always", vmemkv_engine::DirectWrites::Always),
+        ("never", vmemkv_engine::DirectWrites::Never),
+    ] {
+        let config = format!(r#"{{"engine": {{"direct_writes": "{name}"}}}}"#);
+        let config = serde_json::from_str::<Config>(&config).unwrap();
+        assert_eq!(config.engine.to_options().direct_writes, direct_writes);
+    }
 }

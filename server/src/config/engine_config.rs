@@ -45,6 +45,19 @@ pub enum Compression {
     Zstd,
 }
 
+/// When values that are written once go past the page cache.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DirectWrites {
+    /// While the values do not fit in memory, and few are read soon after they were written.
+    #[default]
+    Auto,
+    /// However much memory there is.
+    Always,
+    /// All goes through the page cache.
+    Never,
+}
+
 /// The storage engine's options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -89,6 +102,8 @@ pub struct EngineConfig {
     /// Values of at least this many bytes are written once, to the value log, and the log refers to
     /// them; on a disk that is almost full, smaller ones too. 0: none, ever.
     pub write_once_bytes: usize,
+    /// When those go past the page cache, with durability sync: auto, always or never.
+    pub direct_writes: DirectWrites,
     /// How much larger than the live values the files may be on a disk with room, percent. Beyond it
     /// writers wait for what reclaims space. A small store gets up to 256 MiB all the same.
     pub dead_space_percent: u32,
@@ -123,6 +138,7 @@ impl Default for EngineConfig {
             checkpoint_wal_bytes: options.checkpoint_wal_bytes,
             wal_keep_bytes: options.wal_keep_bytes,
             write_once_bytes: options.write_once_bytes,
+            direct_writes: DirectWrites::default(),
             dead_space_percent: options.dead_space_percent,
             order_at_rest_bytes: options.order_at_rest_bytes,
             background: options.background,
@@ -168,6 +184,11 @@ impl EngineConfig {
             write_once_bytes: match self.write_once_bytes {
                 0 => usize::MAX,
                 bytes => bytes,
+            },
+            direct_writes: match self.direct_writes {
+                DirectWrites::Auto => vmemkv_engine::DirectWrites::Auto,
+                DirectWrites::Always => vmemkv_engine::DirectWrites::Always,
+                DirectWrites::Never => vmemkv_engine::DirectWrites::Never,
             },
             dead_space_percent: self.dead_space_percent,
             order_at_rest_bytes: match self.order_at_rest_bytes {

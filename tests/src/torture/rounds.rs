@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::Result;
 use rand::{RngExt, rngs::StdRng};
 use vmemkv_engine::{
-    Compression, Continue, DefragmentOptions, Engine, ErrorKind, Options, ReadPolicy, Sharding,
+    Compression, Continue, DefragmentOptions, DirectWrites, Engine, ErrorKind, Options, ReadPolicy,
+    Sharding,
 };
 
 /// Small limits, each drawn anew, so that every boundary is met within seconds.
@@ -54,6 +55,7 @@ pub(super) fn options(random: &mut StdRng) -> Options {
         wal_keep_bytes,
         background: random.random_bool(0.8),
         job_threads: random.random_range(1..3),
+        direct_writes: [DirectWrites::Always, DirectWrites::Never][random.random_range(0..2)],
         ..Options::default()
     }
 }
