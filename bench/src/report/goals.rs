@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use super::origins;
 use crate::output::CellResult;
 use crate::results::{MeasuredCell, Results};
 use crate::verdict::{CellVerdict, Standing, Verdict, rival_title};
@@ -12,7 +13,7 @@ use crate::workload::{After, name};
 const INTRODUCTION: &str = "\
 # The engine beside its goals
 
-Made by `vmemkv-bench report --goals` from a results file, which has the machine, sizes and rounds of each cell. The goals are
+Made by `vmemkv-bench report --goals` from a results file, which has the sizes and rounds of each cell. The goals are
 the project's own: a little above the best that the reports of the C++ engine show, and 1 for keys in random order (flavour `field`).
 
 A cell has vmemkv's rate over that of the fastest `seed` rival, the goal for it in
@@ -53,7 +54,10 @@ pub(super) fn page(results: &Results, verdict: &Verdict) -> String {
         text += &verdict.markdown_of(flavour, threads, entry);
     }
     let rows: String = goals.iter().flat_map(Goal::rows).collect();
-    if rows.is_empty() { text } else { text + COUNTERS + &rows }
+    if !rows.is_empty() {
+        text = text + COUNTERS + &rows;
+    }
+    text + "\n## Where and when they were measured\n\n" + &origins::list(results)
 }
 
 /// A cell that has a goal.
@@ -138,6 +142,7 @@ mod tests {
         assert!(page.contains("`seed`, 2 threads: 2 of 3 met"), "{page}");
         let row = "| Insert | 2.00 (1.3) / 1.20 | **1.20** (1.3) / 1.20 | 2.00 (1.3) / **0.80** | not measured |";
         assert!(page.contains(row), "{page}");
+        assert!(page.contains("  - `seed 1kb-ltm`, 2 threads: insert\n"), "{page}");
         let rows: Vec<_> = page.lines().filter(|line| line.starts_with("| `")).collect();
         assert_eq!(rows.len(), 2, "{page}");
         assert!(rows[0].starts_with("| `seed 1kb-mem insert`, 2 | LMDB, seed | 1.20 |"), "{page}");

@@ -4,6 +4,7 @@
 //! plain as a win; of the README nothing changes outside its markers.
 
 mod goals;
+mod origins;
 mod page;
 mod readme;
 

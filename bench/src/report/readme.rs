@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result};
 use clap::ValueEnum as _;
 
-use crate::results::{Origin, Results};
+use super::origins;
+use crate::results::Results;
 use crate::verdict::{CellVerdict, Verdict, rival_title};
 use crate::workload::{Flavour, name};
 
@@ -50,7 +51,7 @@ fn tables(results: &Results, verdict: &Verdict) -> String {
         };
         text += &part;
     }
-    match source(results) {
+    match origins::sentences(results) {
         Some(source) if !text.is_empty() => format!("{text}\n{source}\n"),
         _ => "not measured\n".into(),
     }
@@ -90,43 +91,10 @@ fn rivals(results: &Results) -> String {
     }
 }
 
-/// Where, when and of what the cells were measured: a sentence for each machine and commit, the oldest first.
-fn source(results: &Results) -> Option<String> {
-    let mut origins: Vec<_> = results.cells.iter().map(|cell| &cell.origin).collect();
-    origins.sort_by_key(|origin| &origin.measured_at);
-    let mut sources: Vec<(String, usize)> = Vec::new();
-    for origin in origins {
-        let text = origin_text(origin, results);
-        match sources.iter_mut().find(|(known, _)| *known == text) {
-            Some((_, cells)) => *cells += 1,
-            None => sources.push((text, 1)),
-        }
-    }
-    let of_all = results.cells.len();
-    let sentences = sources.iter().map(|(text, cells)| match *cells == of_all {
-        true => format!("{text}."),
-        false => format!("{cells} of {of_all} cells: {text}."),
-    });
-    sentences.reduce(|before, next| format!("{before}\n{next}"))
-}
-
-fn origin_text(origin: &Origin, results: &Results) -> String {
-    let machine = results.environments.get(origin.environment).cloned().unwrap_or_default();
-    let day = origin.measured_at.split('T').next().unwrap_or_default();
-    format!(
-        "{}, {} CPUs, {} GiB of memory, {}; {day}, commit {}",
-        machine.cpu,
-        machine.cpus,
-        machine.memory_bytes.div_ceil(1 << 30),
-        machine.file_system,
-        origin.commit
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::results::{Environment, MeasuredCell, MeasuredStore};
+    use crate::results::{Environment, MeasuredCell, MeasuredStore, Origin};
 
     const README: &str = "# Title\n\n<!-- matrix:begin -->\nold\n<!-- matrix:end -->\n\nThe end.\n";
 
@@ -194,21 +162,6 @@ mod tests {
         let cells = cells.map(|(workload, threads)| ("seed", workload, threads, 2.0, 1.0));
         let text = readme(&cells, README).expect("replace");
         assert!(text.contains(" 16 threads") && text.contains("2 of 2 cells"), "{text}");
-    }
-
-    #[test]
-    fn each_commit_that_has_measured_is_named_with_its_cells() {
-        let mut results = Results::empty();
-        for (threads, commit) in [(1, "new"), (2, "old"), (3, "new")] {
-            let day = if commit == "old" { "2026-01-01" } else { "2026-01-02" };
-            let (commit, measured_at) = (commit.into(), format!("{day}T00:00:0{threads}Z"));
-            let origin = Origin { commit, measured_at, ..Origin::default() };
-            results.put(MeasuredCell { threads, origin, ..MeasuredCell::default() });
-        }
-        let text = source(&results).expect("cells");
-        let [old, new] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };
-        assert!(old.starts_with("1 of 3 cells: ") && old.ends_with("01, commit old."), "{text}");
-        assert!(new.starts_with("2 of 3 cells: ") && new.ends_with("02, commit new."), "{text}");
     }
 
     #[test]
