@@ -192,6 +192,19 @@ async fn what_cannot_be_split_is_said_clearly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_server_whose_map_lags_is_given_time_to_propose_a_key_but_not_for_ever() {
+    let cluster = Cluster::start().await;
+    let shard = cluster.shards().await.remove(0);
+    cluster.node.with(|script| (script.key, script.lags) = (Some(b"g".to_vec()), usize::MAX));
+    let refused = cluster.split(shard.shard_id, "").await.unwrap_err();
+    assert_eq!(refused.code(), Code::Unavailable);
+    assert!(refused.message().contains("no key was proposed"), "{refused}");
+    cluster.node.with(|script| script.lags = 3);
+    let operation = cluster.split(shard.shard_id, "").await.unwrap();
+    assert_eq!(cluster.ended(operation).await.key, "g");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn shards_that_are_too_large_are_split() {
     let cluster = Cluster::start().await;
     let shard = cluster.shards().await.remove(0);

@@ -136,7 +136,10 @@ async fn ff11_clients_follow_splits_without_an_error() -> Result<()> {
             ensure!(done["phase"] == "done" && done["shard_id"] == shard_id, "{text}");
         }
         splits += 1;
-        tokio::time::sleep(Duration::from_millis(random.random_range(0..100))).await;
+        // Often at once: the server may not have the new map yet.
+        if random.random_bool(0.5) {
+            tokio::time::sleep(Duration::from_millis(random.random_range(0..200))).await;
+        }
     }
     load.killing.store(true, Ordering::SeqCst);
     joined(writers).await?;

@@ -7,7 +7,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tonic::{Response, Status};
+use tokio::time::Instant;
+use tonic::{Code, Response, Status};
 use vmemkv_proto::ApiError;
 use vmemkv_proto::internal::v1::node_client::NodeClient;
 use vmemkv_proto::internal::v1::{
@@ -24,6 +25,8 @@ use crate::state::{Action, Outcome};
 
 /// How many connections are kept.
 const MAX_CLIENTS: usize = 1_024;
+/// How often a server whose map lags is asked.
+const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// The routers' group, as one of its members sees it.
 #[tonic::async_trait]
@@ -156,7 +159,18 @@ impl Calls for Clients {
         request: ProposeSplitKeyRequest,
         limit: Duration,
     ) -> Answer<ProposeSplitKeyResponse> {
-        within(limit, self.get(address)?.propose_split_key(request)).await
+        // The operation that has made a shard ends a moment before the shard's server has the new map.
+        let deadline = Instant::now() + limit;
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let answer = within(left, self.get(address)?.propose_split_key(request)).await;
+            let lags = answer.as_ref().is_err_and(|said| said.code() == Code::FailedPrecondition);
+            // The last attempt needs time for its answer too.
+            if !lags || Instant::now() + 4 * ASK_EVERY >= deadline {
+                return answer;
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
     }
 
     async fn exec_split(

@@ -42,6 +42,8 @@ pub struct Script {
     pub meet: VecDeque<Meet>,
     /// The key that it proposes.
     pub key: Option<Vec<u8>>,
+    /// How many more requests for a key find its map too old.
+    pub lags: usize,
     /// All orders that came.
     pub orders: Vec<ExecSplitRequest>,
     /// What was decided, by operation.
@@ -115,8 +117,13 @@ impl Node for FakeNode {
         &self,
         _: Request<ProposeSplitKeyRequest>,
     ) -> Result<Response<ProposeSplitKeyResponse>, Status> {
-        let key = self.with(|script| script.key.clone().map(Into::into));
-        Ok(Response::new(ProposeSplitKeyResponse { key }))
+        self.with(|script| {
+            if script.lags > 0 {
+                script.lags -= 1;
+                return Err(Status::failed_precondition("the shard is not served here"));
+            }
+            Ok(Response::new(ProposeSplitKeyResponse { key: script.key.clone().map(Into::into) }))
+        })
     }
 
     async fn exec_split(
