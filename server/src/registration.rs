@@ -298,7 +298,11 @@ impl Member {
                 })
                 .await?;
             match applied {
-                Ok(()) => session.identity = identity,
+                Ok(()) => {
+                    session.identity = identity;
+                    // Another heartbeat at once: routers take new shards for empty until they hear of them.
+                    self.node.orders.map_has_changed();
+                }
                 // No reason to lose the lease: a read-only server reads on. The table keeps its
                 // version, so the next heartbeat brings the map again.
                 Err(failure) if session.not_taken < version => {

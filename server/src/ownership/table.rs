@@ -63,7 +63,7 @@ impl OwnedShard {
     }
 
     /// The shard, the half or the merged shard with this id.
-    fn named(&self, shard_id: u64) -> Option<&Shard> {
+    pub(crate) fn named(&self, shard_id: u64) -> Option<&Shard> {
         let all = std::iter::once(&self.shard).chain(&self.halves).chain(&self.merged);
         all.into_iter().find(|shard| shard.shard_id == shard_id)
     }

@@ -19,6 +19,7 @@ pub(crate) struct Script {
     pub(crate) cluster_id: u64,
     pub(crate) generation: u64,
     pub(crate) lease_ms: u64,
+    pub(crate) heartbeat_ms: u64,
     pub(crate) map_version: u64,
     /// Shards of whoever registers; node id and address are filled in.
     pub(crate) shards: Vec<AssignedShard>,
@@ -56,6 +57,7 @@ impl FakeRouter {
             cluster_id: 42,
             generation: 1,
             lease_ms: 60_000,
+            heartbeat_ms: 30,
             map_version: 1,
             shards: shards.iter().map(|(id, start, end)| assigned(*id, start, end, true)).collect(),
             ..Script::default()
@@ -128,7 +130,7 @@ impl Control for FakeRouter {
                 map_version: script.map_version,
                 shards: script.shards_of(node_id),
                 incarnation: script.registered.len() as u64,
-                heartbeat_ms: 30,
+                heartbeat_ms: script.heartbeat_ms,
                 operations_ended_below: script.ended_below,
                 open_moves: script.open_moves.clone(),
                 operations_known_below: script.known_below,

@@ -1,20 +1,22 @@
 //! Splits that a router orders, from the order to the commit, with restarts in between.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use tonic::{Code, Status};
 use vmemkv_proto::ErrorKind;
 use vmemkv_proto::internal::v1::exec_split_response::Outcome;
 use vmemkv_proto::internal::v1::{Addressee, ExecSplitRequest, ProposeSplitKeyRequest};
 use vmemkv_proto::v1;
+use vmemkv_proto::v1::node_admin_client::NodeAdminClient;
 use vmemkv_proto::v1::routing_error::Kind;
 use vmemkv_proto::v1::{RouteHint, batch_put_result};
 use vmemkv_server::Server;
 
 use crate::fake_router::assigned;
 use crate::harness::{
-    Fixture, cannot_store_identity, config, error, eventually, fill, get, http, put, put_operation,
-    ready, value,
+    Fixture, cannot_store_identity, channel, config, error, eventually, fill, get, http, put,
+    put_operation, ready, value,
 };
 use crate::orders::{addressee, counted_changes, crash, node, read, restart, scanned, tell_of_map};
 
@@ -141,6 +143,26 @@ async fn m12_halves_are_served_at_once_and_told_of_once_committed() {
 }
 
 /// When it is sent again, its keys are in two shards.
+#[tokio::test(flavor = "multi_thread")]
+async fn halves_are_in_the_statistics_at_once_and_their_loads_follow_the_commit_at_once() {
+    let fixture = with_data().await;
+    fixture.router.with(|script| script.heartbeat_ms = 60_000);
+    let fixture = restart(fixture).await;
+    let began = Instant::now();
+    executed(&fixture.server, order(&fixture, 5)).await;
+    let mut admin = NodeAdminClient::new(channel(&fixture.server).await);
+    let stats = admin.get_stats(v1::GetStatsRequest::default()).await.unwrap().into_inner();
+    let states: Vec<_> = stats.shards.iter().map(|shard| (shard.shard_id, &*shard.state)).collect();
+    assert_eq!(states, [(11, "own"), (12, "own")]);
+    commit(&fixture).await;
+    eventually(async || {
+        let beats = fixture.router.with(|script| script.heartbeats.clone());
+        beats.iter().flat_map(|beat| &beat.loads).any(|load| load.shard_id == 11)
+    })
+    .await;
+    assert!(began.elapsed() < Duration::from_secs(50), "they came with the regular heartbeat");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn m09_an_atomic_frame_keeps_its_answer_when_its_shard_is_split() {
     let fixture = with_data().await;

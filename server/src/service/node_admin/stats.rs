@@ -278,7 +278,7 @@ fn copy_to_wire(copy: &InstanceInfo) -> v1::ShardStats {
 }
 
 fn shard_to_wire(shard: &ShardInfo, table: &ShardTable) -> v1::ShardStats {
-    let owned = table.shards().iter().find(|owned| owned.shard.shard_id == shard.id.0);
+    let owned = table.shards().iter().find(|owned| owned.named(shard.id.0).is_some());
     let state = match owned.map(|owned| owned.state) {
         Some(ShardState::Serving) => "own",
         Some(ShardState::Unconfirmed) => "ready",
