@@ -2,10 +2,12 @@
 //! those of their list; `docs/durability.md` names the test of each.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use vmemkv_engine::{Condition, Engine, KeyRange, Options, ScanOptions};
+
+use crate::support::StopOnDrop;
 
 fn open(data: &Path, options: &Options) -> Engine {
     Engine::open(data, options.clone()).unwrap()
@@ -73,32 +75,31 @@ fn b23_lesson_r14_48_jobs_end_and_writers_go_on() {
     let engine = open(&dir.path().join("data"), &Options::for_tests());
     let stop = AtomicBool::new(false);
     let started = Instant::now();
+    let counts = [const { AtomicU64::new(0) }; 4];
+    let all_wrote = || counts.iter().all(|count| count.load(Ordering::Relaxed) > 20);
     std::thread::scope(|scope| {
-        let writers: Vec<_> = (0..4u8)
-            .map(|thread| {
-                let (engine, stop) = (&engine, &stop);
-                scope.spawn(move || {
-                    let mut written = 0u64;
-                    while !stop.load(Ordering::Relaxed) {
-                        let key = [&[thread][..], &(written % 5000).to_le_bytes()].concat();
-                        put(engine, &key, &[thread; 30]);
-                        written += 1;
-                        // Or each job would wait for a disk that is far behind.
-                        if written.is_multiple_of(64) {
-                            settle(engine);
-                        }
+        let _stop = StopOnDrop(&stop);
+        for (thread, count) in (0u8..).zip(&counts) {
+            let (engine, stop) = (&engine, &stop);
+            scope.spawn(move || {
+                while !stop.load(Ordering::Relaxed) {
+                    let written = count.load(Ordering::Relaxed);
+                    let key = [&[thread][..], &(written % 5000).to_le_bytes()].concat();
+                    put(engine, &key, &[thread; 30]);
+                    count.store(written + 1, Ordering::Relaxed);
+                    // Or each job would wait for a disk that is far behind.
+                    if written % 64 == 63 {
+                        settle(engine);
                     }
-                    written
-                })
-            })
-            .collect();
-        for _ in 0..20 {
+                }
+            });
+        }
+        let mut rounds = 0;
+        while rounds < 20 || !all_wrote() {
+            assert!(rounds < 20 || started.elapsed().as_secs() < 60, "a writer stood still");
             engine.reorganize(None).unwrap();
             engine.checkpoint().unwrap();
-        }
-        stop.store(true, Ordering::Relaxed);
-        for writer in writers {
-            assert!(writer.join().unwrap() > 20, "a writer stood still");
+            rounds += 1;
         }
     });
     assert!(started.elapsed() < Duration::from_secs(300));
@@ -130,14 +131,17 @@ fn b01_b09_lesson_42_43_values_are_never_torn() {
                 }
             }
         });
-        for _ in 0..300 {
+        let _stop = StopOnDrop(&stop);
+        // The writer may begin late: only a round that finds another version counts.
+        let (mut versions, mut last, started) = (0, 0, Instant::now());
+        while versions < 300 && started.elapsed() < Duration::from_secs(60) {
             for (_, value) in engine.scan(&ScanOptions::default()).unwrap().entries {
                 assert!(value.iter().all(|byte| *byte == value[0]));
             }
             let value = engine.get(&[1]).unwrap().unwrap();
             assert!(value.iter().all(|byte| *byte == value[0]));
+            versions += usize::from(std::mem::replace(&mut last, value[0]) != value[0]);
         }
-        stop.store(true, Ordering::Relaxed);
     });
     assert!(engine.stats().counters.updates_in_place > 100);
 }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::api::{Condition, MergeShards, Operation, ScanOptions, SplitShard};
 use crate::core::Core;
@@ -187,10 +187,10 @@ fn f13_f14_f15_s03_a_straggler_over_a_split_or_merge() {
 fn revisions_are_in_log_order_over_splits_and_merges() {
     let mut bench = Bench::new();
     let core = Arc::clone(&bench.core);
-    let stop = AtomicBool::new(false);
+    let (stop, written, began) = (AtomicBool::new(false), AtomicU64::new(0), Instant::now());
     std::thread::scope(|scope| {
         for thread in 0..3u64 {
-            let (core, stop) = (&core, &stop);
+            let (core, stop, written) = (&core, &stop, &written);
             scope.spawn(move || {
                 let mut random = SeededRandom(thread + 1);
                 while !stop.load(Ordering::Relaxed) {
@@ -202,11 +202,17 @@ fn revisions_are_in_log_order_over_splits_and_merges() {
                         core.write_batch(&[put(key()), put(key()), put(key())], None).unwrap()
                     };
                     core.wal.wait(lsn).unwrap();
+                    written.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
         let mut only = 1;
         for round in 0..60u8 {
+            // Rounds are short, and writers may be without a processor for all of them.
+            let due = 4 * (u64::from(round) + 1);
+            while written.load(Ordering::Relaxed) < due && began.elapsed().as_secs() < 60 {
+                std::thread::yield_now();
+            }
             let halves = split(&core, only, &[b'b' + round % 24]);
             if round % 3 == 0 {
                 core.reorganize(None).unwrap();

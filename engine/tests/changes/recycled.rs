@@ -136,10 +136,13 @@ fn recycling_under_readers_never_shows_a_gap() {
                     }
                 });
             }
-            for _ in 0..120 {
+            // Readers may be without a processor for many rounds.
+            let have_read =
+                || answers.load(Ordering::Relaxed) > 1000 && refusals.load(Ordering::Relaxed) > 10;
+            for round in 1..=2400 {
                 fill(engine, 150);
                 engine.checkpoint().unwrap();
-                if stop.load(Ordering::Relaxed) {
+                if stop.load(Ordering::Relaxed) || (round >= 120 && have_read()) {
                     break;
                 }
             }

@@ -134,6 +134,12 @@ fn followers_miss_nothing_while_shards_split_and_merge() {
                 scope.spawn(move || {
                     let _stop = StopOnDrop(stop);
                     for written in 1..=WRITES {
+                        // Not so far ahead of splits and merges that few of them meet a write.
+                        while changes.load(Ordering::Relaxed) < written * 11 / WRITES
+                            && !stop.load(Ordering::Relaxed)
+                        {
+                            std::thread::yield_now();
+                        }
                         let key = [bound(number), written.to_le_bytes()[..1].to_vec()].concat();
                         let lsn = put(engine, &key, written.to_string().as_bytes());
                         if written % 4 == 0 || written == WRITES {
@@ -167,6 +173,7 @@ fn followers_miss_nothing_while_shards_split_and_merge() {
                 }));
             }
             scope.spawn(move || {
+                let _stop = StopOnDrop(stop);
                 let mut random = StdRng::seed_from_u64(seed);
                 let mut next = 2;
                 while !stop.load(Ordering::Relaxed) {
