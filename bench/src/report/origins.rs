@@ -6,14 +6,23 @@ use std::collections::BTreeMap;
 
 use crate::results::{MeasuredCell, Origin, Results};
 
+/// More origins than this are folded up: they would bury the table that they belong to.
+const MAX_IN_SIGHT: usize = 3;
+
 /// A sentence for each origin, which counts its cells. `None` without cells.
 pub(super) fn sentences(results: &Results) -> Option<String> {
     let of_all = results.cells.len();
-    let sentences = grouped(results).into_iter().map(|(text, cells)| match cells.len() == of_all {
+    let groups = grouped(results);
+    let sentences = groups.iter().map(|(text, cells)| match cells.len() == of_all {
         true => format!("{text}."),
         false => format!("{} of {of_all} cells: {text}.", cells.len()),
     });
-    sentences.reduce(|before, next| format!("{before}\n{next}"))
+    if groups.len() <= MAX_IN_SIGHT {
+        return sentences.reduce(|before, next| format!("{before}\n{next}"));
+    }
+    let items: Vec<_> = sentences.map(|sentence| format!("- {sentence}")).collect();
+    let summary = "The cells are not of one run: machines, days and commits";
+    Some(format!("<details>\n<summary>{summary}</summary>\n\n{}\n\n</details>", items.join("\n")))
 }
 
 /// A list with an item for each origin, which names its cells.
@@ -91,6 +100,21 @@ mod tests {
         let [old, new] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };
         assert!(old.starts_with("1 of 3 cells: ") && old.ends_with("01, commit old."), "{text}");
         assert!(new.starts_with("2 of 3 cells: ") && new.ends_with("02, commit new."), "{text}");
+    }
+
+    #[test]
+    fn many_origins_are_folded_up_and_none_is_lost() {
+        let mut results = of_two_commits();
+        for threads in [4, 16] {
+            let mut cell = results.cells[0].clone();
+            cell.threads = threads;
+            cell.origin.commit = format!("other{threads}");
+            results.put(cell);
+            let text = sentences(&results).expect("cells");
+            assert_eq!(text.starts_with("<details>"), threads == 16, "{text}");
+        }
+        let text = sentences(&results).expect("cells");
+        assert_eq!(text.lines().filter(|line| line.starts_with("- ")).count(), 4, "{text}");
     }
 
     #[test]
