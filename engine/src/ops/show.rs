@@ -182,11 +182,19 @@ impl Core {
         buffer: &'a mut Vec<u8>,
         guard: &'a Guard,
     ) -> Result<(&'a [u8], u64)> {
-        if let Some(Slot::Value(ahead)) = ahead.map(Entry::decode) {
-            self.store.value_log.prefetch(Location(ahead));
+        let ahead = match ahead.map(Entry::decode) {
+            Some(Slot::Value(ahead)) => Some(Location(ahead)),
+            _ => None,
+        };
+        if let Some(ahead) = ahead {
+            self.store.value_log.prefetch(ahead);
         }
         self.note_scan_read(path, shard, at);
         if let Some(found) = self.store.value_log.view_at_once(at, key, &mut path.reader, guard) {
+            // Only here: beside a record that is not in memory, the next is not likely to be.
+            if let Some(ahead) = ahead {
+                self.store.value_log.prefetch_rest_near(ahead);
+            }
             return Ok(found);
         }
         self.store.view_value(key, at, Access::Scan(&mut path.reader), buffer, guard)

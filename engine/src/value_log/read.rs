@@ -24,9 +24,9 @@ use crate::options::ReadPolicy;
 use crate::sync::epoch::Guard;
 use crate::types::Value;
 
-/// So much of a record is fetched before it is read: the processor sees by itself that the rest follows.
+/// The beginning of a record, which is fetched before it is read.
 const PREFETCHED: usize = 128;
-/// So much more where records of several keys are read one after the other.
+/// So much more where it is likely to be in memory: the processor sees by itself that the rest follows.
 const PREFETCHED_LATER: usize = 1024;
 
 /// Longer values take some 0.1 ms to unpack, and more.
@@ -209,6 +209,13 @@ impl ValueLog {
     #[inline]
     pub(crate) fn prefetch_rest(&self, location: Location) {
         self.mapping.prefetch_far(location.offset() + PREFETCHED as u64, prefetched_rest(location));
+    }
+
+    /// The same for a record that is read next, or next but one. A scan that asks only for the beginnings of records
+    /// that lie in a row is slower than one that asks for nothing.
+    #[inline]
+    pub(crate) fn prefetch_rest_near(&self, location: Location) {
+        self.mapping.prefetch(location.offset() + PREFETCHED as u64, prefetched_rest(location));
     }
 
     /// Whether a read would be quick: it waits for no disk, as far as can be told, and has not much to unpack.
