@@ -87,7 +87,7 @@ impl Rival {
         ensure!(
             cfg!(rivals),
             "{} is not in this program: build it with `--features rivals-system` (RocksDB of the \
-             system, a minute) or `--features rivals` (the newest, half an hour)",
+             system, a minute) or by `bench/build-with-rivals` (the newest, half an hour)",
             self.name()
         );
         Ok(())
