@@ -33,6 +33,15 @@ enum End {
     Unreadable(Vec<u8>),
 }
 
+/// A record that a scan has come to.
+struct Wanted {
+    at: Location,
+    /// What the scan comes to soon.
+    ahead: Option<Entry>,
+    /// Only for its expiry.
+    keys_only: bool,
+}
+
 /// What a scan has shown, and what it needs to go on.
 struct Shower<'a> {
     core: &'a Core,
@@ -59,7 +68,7 @@ impl Visitor for Shower<'_> {
             _ if keys_only && !visited.entry.may_expire() => Some(&[][..]),
             Slot::Inline(bytes, len) => Some(&bytes[..*len]),
             Slot::Value(at) => {
-                let at = (Location(*at), visited.ahead);
+                let at = Wanted { at: Location(*at), ahead: visited.ahead, keys_only };
                 match core.view_in_scan(at, shard, key, &mut self.path, &mut self.buffer, guard) {
                     Err(_) if self.entries > 0 => {
                         self.end = End::Unreadable(key.to_vec());
@@ -172,10 +181,10 @@ impl Core {
         }
     }
 
-    /// The value of an entry that a scan has come to; `ahead`: what it comes to soon.
+    /// The value of an entry that a scan has come to.
     fn view_in_scan<'a>(
         &'a self,
-        (at, ahead): (Location, Option<Entry>),
+        Wanted { at, ahead, keys_only }: Wanted,
         shard: &Shard,
         key: &[u8],
         path: &'a mut ScanPath,
@@ -191,8 +200,8 @@ impl Core {
         }
         self.note_scan_read(path, shard, at);
         if let Some(found) = self.store.value_log.view_at_once(at, key, &mut path.reader, guard) {
-            // Only here: beside a record that is not in memory, the next is not likely to be.
-            if let Some(ahead) = ahead {
+            // Only behind a record that was read where it lies: then the next is likely to be in memory, too.
+            if let (Some(ahead), false) = (ahead, keys_only) {
                 self.store.value_log.prefetch_rest_near(ahead);
             }
             return Ok(found);

@@ -26,7 +26,7 @@ use crate::types::Value;
 
 /// The beginning of a record, which is fetched before it is read.
 const PREFETCHED: usize = 128;
-/// So much more where it is likely to be in memory: the processor sees by itself that the rest follows.
+/// At most so much more of it is fetched: the processor sees by itself that the rest follows.
 const PREFETCHED_LATER: usize = 1024;
 
 /// Longer values take some 0.1 ms to unpack, and more.
@@ -211,8 +211,7 @@ impl ValueLog {
         self.mapping.prefetch_far(location.offset() + PREFETCHED as u64, prefetched_rest(location));
     }
 
-    /// The same for a record that is read next, or next but one. A scan that asks only for the beginnings of records
-    /// that lie in a row is slower than one that asks for nothing.
+    /// The same into the first level of the cache, for a record that is read next, or next but one.
     #[inline]
     pub(crate) fn prefetch_rest_near(&self, location: Location) {
         self.mapping.prefetch(location.offset() + PREFETCHED as u64, prefetched_rest(location));
