@@ -87,7 +87,7 @@ impl Rival {
         ensure!(
             cfg!(rivals),
             "{} is not in this program: build it with `--features rivals-system` (RocksDB of the \
-             system, a minute) or by `bench/build-with-rivals` (the newest, half an hour)",
+             system, a minute) or by `bench/build-with-rivals` (the newest, ten minutes)",
             self.name()
         );
         Ok(())
@@ -142,7 +142,8 @@ mod tests {
             for rival in Rival::named(kind.name(), "") {
                 let error = rival.check_built().expect_err("refused").to_string();
                 assert!(error.starts_with(&rival.name()), "{error}");
-                assert!(error.contains("--features rivals"), "{error}");
+                assert!(error.contains("--features rivals-system"), "{error}");
+                assert!(error.contains("bench/build-with-rivals"), "{error}");
                 assert!(rival.open(Path::new("nowhere")).is_err());
             }
         }
