@@ -13,7 +13,8 @@ fn every_operation_of_a_server_of_ours() {
     for op in ["get", "put", "batch-get", "batch-put", "scan"] {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");
         let output = Command::new(env!("CARGO_BIN_EXE_vmemkv-bench"))
-            .args(["service", "--target", "vmemkv", "--op", op, "--value-bytes", "500"])
+            .args(["service", "--target", "vmemkv,proxy,client"])
+            .args(["--op", op, "--value-bytes", "500"])
             .args(["--records", "1000", "--connections", "2", "--in-flight", "3"])
             .args(["--seconds", "0.3", "--rounds", "1", "--json", "-", "--dir"])
             .arg(dir.path())
@@ -28,6 +29,7 @@ fn every_operation_of_a_server_of_ours() {
         for field in ["ops_per_s", "p50_us", "p99_us"] {
             assert!(result[field].as_f64().is_some_and(|figure| figure > 0.0), "{field}: {result}");
         }
+        assert_eq!(result["ratios"].as_array().map(Vec::len), Some(2), "{result}");
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod calls;
 mod cell;
+mod client;
 mod direct;
 mod etcd;
 mod goals;
@@ -110,6 +111,10 @@ pub(crate) struct ServiceArguments {
 pub(crate) enum TargetName {
     /// One server of ours, asked without a router between
     Vmemkv,
+    /// The same through its router, as clients without the shard map ask it
+    Proxy,
+    /// The same by the Rust client, which has the shard map
+    Client,
     /// Redis
     Redis,
     /// One etcd server
@@ -171,6 +176,8 @@ impl TargetName {
     fn text(self) -> &'static str {
         match self {
             Self::Vmemkv => "vmemkv",
+            Self::Proxy => "proxy",
+            Self::Client => "client",
             Self::Redis => "redis",
             Self::Etcd => "etcd",
             Self::Plain => "plain",

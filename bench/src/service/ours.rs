@@ -42,6 +42,11 @@ impl Ours {
         &self.address
     }
 
+    /// Where the router answers.
+    pub(super) fn router_address(&self) -> &str {
+        &self.router_address
+    }
+
     /// Memory of the server that no file backs.
     pub(super) fn anonymous_bytes(&self) -> Result<u64> {
         let server = self.server.as_ref().context("the server is not running")?;

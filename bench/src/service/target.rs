@@ -16,7 +16,7 @@ use super::direct::Direct;
 use super::ours::Ours;
 use super::rival::Rival;
 use super::work::{Op, Plan, Tally, Work};
-use super::{TargetName, etcd, redis, vmemkv};
+use super::{TargetName, client, etcd, redis, vmemkv};
 use crate::runner::Measured;
 use crate::task::Task;
 
@@ -64,9 +64,11 @@ impl Target {
         std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
         let version = env!("CARGO_PKG_VERSION").to_owned();
         match name {
-            TargetName::Vmemkv => {
+            TargetName::Vmemkv | TargetName::Proxy | TargetName::Client => {
                 let ours = Ours::start(dir).await?;
-                let address = ours.address().to_owned();
+                let is_direct = name == TargetName::Vmemkv;
+                let address =
+                    if is_direct { ours.address() } else { ours.router_address() }.to_owned();
                 Ok(Self { name, version, address, process: Process::Ours(Box::new(ours)) })
             }
             TargetName::Plain => {
@@ -192,6 +194,7 @@ impl Target {
                 match name {
                     TargetName::Redis => redis::run(&address, &mut work).await?,
                     TargetName::Etcd => etcd::run(&address, &mut work).await?,
+                    TargetName::Client => client::run(&address, &mut work).await?,
                     _ => vmemkv::run(&address, &mut work).await?,
                 }
                 Ok::<_, anyhow::Error>(work.tally)

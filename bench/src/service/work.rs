@@ -3,6 +3,7 @@
 //! Invariants: the same connection and round draw the same keys for every target; a frame counts once all
 //! its answers were read, if it was sent before the time was up.
 
+use std::mem::take;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -268,12 +269,23 @@ impl Work {
     where
         F: Future<Output = Result<usize>>,
     {
+        self.by_frames(|mut keys, mut values| call(keys.swap_remove(0), values.pop())).await
+    }
+
+    /// The same with all keys and values of a frame.
+    pub(super) async fn by_frames<F>(
+        &mut self,
+        call: impl Fn(Vec<Bytes>, Vec<Bytes>) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<usize>>,
+    {
         let mut under_way = FuturesUnordered::new();
         loop {
             while under_way.len() < self.in_flight
-                && let Some(frame) = self.next()
+                && let Some(mut frame) = self.next()
             {
-                let answered = call(frame.keys[0].clone(), frame.values.first().cloned());
+                let answered = call(take(&mut frame.keys), take(&mut frame.values));
                 under_way.push(async move { (frame, answered.await) });
             }
             let Some((frame, answered)) = under_way.next().await else { return Ok(()) };
