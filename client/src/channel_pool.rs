@@ -79,6 +79,8 @@ struct SlotState {
     watches: usize,
     /// How many scans are open on it.
     scans: usize,
+    /// See [`Connection::keeps_key_order`].
+    keeps_key_order: bool,
     /// Counts connections made and attempts that failed.
     generation: u64,
     /// Why the last attempt failed.
@@ -209,6 +211,7 @@ impl Slot {
                 state.channel = Some(channel.clone());
                 state.made = Some(Instant::now());
                 (state.watches, state.scans) = (0, 0);
+                state.keeps_key_order = false;
                 state.failure = None;
                 Ok((channel, state.generation))
             }
@@ -247,6 +250,21 @@ impl Connection {
         if state.generation == self.generation {
             state.channel = None;
             state.failure = None;
+        }
+    }
+
+    /// Whether the process at its other end has said that it [keeps the order of a key's writes](vmemkv_proto::key_order).
+    /// Not a matter of the address: another release may be started there.
+    pub(crate) fn keeps_key_order(&self) -> bool {
+        let state = self.node.slots[self.slot].state.lock();
+        state.generation == self.generation && state.keeps_key_order
+    }
+
+    /// What its last answer to a frame of writes has said of that.
+    pub(crate) fn note_key_order(&self, is_kept: bool) {
+        let mut state = self.node.slots[self.slot].state.lock();
+        if state.generation == self.generation {
+            state.keeps_key_order = is_kept;
         }
     }
 

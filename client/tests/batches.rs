@@ -96,6 +96,7 @@ async fn operations_on_one_key_keep_their_order() {
 #[tokio::test]
 async fn refusals_are_retried_and_unknown_outcomes_are_not() {
     let (fake, client) = three().await;
+    fake.state.lock().keeps_key_order = false;
     let refused = ApiError::unavailable("frozen", 1);
     fake.fault("batch_put", Fault::FailAll(refused.clone()));
     fake.fault("batch_put", Fault::Refuse(refused.to_status()));

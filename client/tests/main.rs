@@ -7,6 +7,7 @@
 mod atomic;
 mod batches;
 mod fake;
+mod key_order;
 mod names;
 mod outcomes;
 mod routing;

@@ -9,6 +9,7 @@ pub mod backoff;
 pub mod check;
 mod codec;
 pub mod convert;
+pub mod key_order;
 pub mod limits;
 mod methods;
 pub mod peer;

@@ -4,12 +4,13 @@
 //! was acknowledged is there, wherever its shard is; the map is a partition of the key space whenever
 //! it is asked for; a move that had begun ends after any restart. The same for merges that begin with a move.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use vmemkv_client::Client;
+use vmemkv_client::{Client, Operation};
 use vmemkv_proto::v1;
 use vmemkv_tests::load::{Load, check_all, joined, operations, partition};
 use vmemkv_tests::{Pair, turn};
@@ -97,6 +98,46 @@ async fn clients_follow_moves_without_an_error() -> Result<()> {
     // What cannot be moved is said, with the exit status of a failure.
     let refused = pair.command(&["shard", "move", "1", "2"]).unwrap_err().to_string();
     ensure!(refused.contains("no shard 1"), "{refused}");
+    Ok(())
+}
+
+/// Puts and deletes a key in turns, in one batch: only in that order does each delete find it.
+async fn put_and_delete(client: &Client, key: &str) -> Result<()> {
+    let pairs = (0..100).flat_map(|_| [Operation::put(key, "1"), Operation::delete(key)]);
+    for (at, written) in client.batch_put(pairs).await.into_iter().enumerate() {
+        ensure!(written?.existed == (at % 2 == 1), "operation {at} on {key} is out of order");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn m23_writes_of_a_key_keep_their_order_while_it_moves() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let mut random = StdRng::seed_from_u64(seed());
+    let pair = Pair::start(VMEMKV, folder.path(), &[], [&[], &[]])?;
+    let client = pair.client().await?;
+    let proxied = Client::builder().address(pair.address()).through_proxy().connect().await?;
+    let ended = Arc::new(AtomicBool::new(false));
+    let writers = [(&client, "routed"), (&proxied, "proxied")].map(|(client, key)| {
+        let (client, ended) = (client.with_deadline(PATIENCE), Arc::clone(&ended));
+        tokio::spawn(async move {
+            while !ended.load(Ordering::SeqCst) {
+                put_and_delete(&client, key).await?;
+                // Or the move would never catch up on a busy machine.
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            put_and_delete(&client, key).await
+        })
+    });
+    for _ in 0..MOVES / 3 {
+        let (shard_id, node_id) = choose(&pair, &partition(&client).await?, &mut random);
+        pair.command(&["shard", "move", &shard_id.to_string(), &node_id.to_string()])?;
+    }
+    ended.store(true, Ordering::SeqCst);
+    for writer in writers {
+        writer.await??;
+    }
     Ok(())
 }
 

@@ -57,9 +57,10 @@ impl<K: FrameKind> Answers<K> {
         let mut results = Vec::new();
         let mut bytes = 0;
         let began = Instant::now();
-        while bytes < ANSWER_TARGET_BYTES && (results.is_empty() || began.elapsed() < SLICE) {
-            let next = match self.held.take() {
-                Some(held) => Some(held),
+        while bytes < ANSWER_TARGET_BYTES {
+            let next = match self.held.take().or_else(|| self.run.next_at_hand()) {
+                Some(result) => Some(result),
+                None if !results.is_empty() && began.elapsed() >= SLICE => break,
                 None => self.run.next().await,
             };
             let Some(mut result) = next else { break };
@@ -239,9 +240,11 @@ fn results<K: FrameKind>(
 ) -> impl Stream<Item = K::Result> + Send {
     match started {
         Some(started) => unfold(started, |(mut run, guard)| async move {
-            let result = run.next().await?;
-            Some((result, (run, guard)))
+            let mut results = vec![run.next().await?];
+            results.extend(std::iter::from_fn(|| run.next_at_hand()));
+            Some((futures::stream::iter(results), (run, guard)))
         })
+        .flatten()
         .boxed(),
         // Only when the runtime ends.
         None => {

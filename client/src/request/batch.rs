@@ -23,14 +23,12 @@ impl Client {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Vec<Result<Option<Bytes>>> {
-        let keys: Vec<_> =
-            keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
-        self.batch_get_stream(futures::stream::iter(keys)).collect().await
+        self.batch_get_stream(futures::stream::iter(copies(keys))).collect().await
     }
 
     /// Writes and removes many keys; one result per operation, in order. Operations on one key are
-    /// applied in their order; there is no order, and no atomicity, across keys: for that there is
-    /// [`Client::write_atomic`].
+    /// applied in their order, and those behind one that fails may fail with it. There is no order, and no
+    /// atomicity, across keys: for that there is [`Client::write_atomic`].
     pub async fn batch_put(
         &self,
         operations: impl IntoIterator<Item = Operation>,
@@ -96,6 +94,17 @@ impl Stream for BatchPutStream {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.as_mut().poll_next(cx)
     }
+}
+
+/// Copies that share one piece of memory.
+fn copies(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Bytes> {
+    let (mut all, mut lengths) = (Vec::new(), Vec::new());
+    for key in keys {
+        all.extend_from_slice(key.as_ref());
+        lengths.push(key.as_ref().len());
+    }
+    let mut all = Bytes::from(all);
+    lengths.into_iter().map(|length| all.split_to(length)).collect()
 }
 
 fn found(result: v1::BatchGetResult) -> Result<Option<Bytes>> {

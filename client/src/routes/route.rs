@@ -45,6 +45,11 @@ impl Route {
         Some(self.shard.hint()).filter(v1::RouteHint::is_set)
     }
 
+    /// The server that it leads to.
+    pub(crate) fn owner(&self) -> (u64, &str) {
+        (self.shard.node_id, &self.shard.address)
+    }
+
     /// What a newer route has more of. First the recoveries of the routers, each of which leaves 2^32
     /// versions out: the epoch may be lower after one. Within an epoch the version decides (a node may have moved to
     /// another address), and within a version the routers: a server may name another one's address as

@@ -54,6 +54,15 @@ impl RouteTable {
         self.shared.cache.read().get(key).cloned()
     }
 
+    /// The same for the keys of a frame, under one lock.
+    pub(crate) fn cached_each<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Vec<Option<Arc<Route>>> {
+        let cache = self.shared.cache.read();
+        keys.map(|key| cache.get(key).cloned()).collect()
+    }
+
     /// The route of a key, looked up if need be.
     pub(crate) async fn route(&self, key: &Bytes, deadline: Deadline) -> Result<Arc<Route>> {
         loop {

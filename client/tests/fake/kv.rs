@@ -6,11 +6,11 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt as _, once, unfold};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming};
-use vmemkv_proto::check::{check_batch_get, check_batch_put, check_key, unimplemented};
+use vmemkv_proto::check::{check_batch_get, check_key, unimplemented};
 use vmemkv_proto::convert::{KeyRange, Put, Scan, Write};
 use vmemkv_proto::status::ErrorBudget;
-use vmemkv_proto::v1::{batch_get_result, batch_put_result};
-use vmemkv_proto::{ApiError, v1};
+use vmemkv_proto::v1::batch_get_result;
+use vmemkv_proto::{ApiError, key_order, v1};
 
 use super::State;
 use super::state::{FOR_EVER, Fault};
@@ -67,6 +67,7 @@ impl FakeKv {
             return Ok((false, false, current));
         }
         state.applied.push(write.key().clone());
+        state.writes.push(write.clone());
         state.ttls.remove(write.key().as_ref());
         if let Write::Put(Put { key, ttl_ms: Some(ttl_ms), .. }) = write {
             state.ttls.insert(key.to_vec(), *ttl_ms);
@@ -83,7 +84,7 @@ type Done = (bool, bool, Option<Bytes>);
 
 impl FakeKv {
     /// Writes once, if it knows request ids.
-    fn write_once(
+    pub(super) fn write_once(
         &self,
         write: &Write,
         hint: Option<&v1::RouteHint>,
@@ -113,7 +114,7 @@ impl FakeKv {
 }
 
 /// The hint of a frame that is meant for a key, as a server finds it.
-fn hint_for<'a>(
+pub(super) fn hint_for<'a>(
     state: &State,
     key: &[u8],
     hints: &'a [v1::RouteHint],
@@ -242,11 +243,15 @@ impl v1::kv_server::Kv for FakeKv {
         let answers = request.into_inner().map(move |frame| {
             let answer = server.put_frame(frame?, fault.as_ref())?;
             match &fault {
-                Some(Fault::ApplyThen(status)) => Err(status.clone()),
+                Some(Fault::ApplyThen(status) | Fault::Each(_, Some(status))) => {
+                    Err(status.clone())
+                }
                 _ => Ok(answer),
             }
         });
-        Ok(Response::new(answers.boxed()))
+        let keeps_key_order = self.state.lock().keeps_key_order;
+        let respond = if keeps_key_order { key_order::announce } else { Response::new };
+        Ok(respond(answers.boxed()))
     }
 
     async fn scan(
@@ -369,54 +374,6 @@ impl FakeKv {
                 Ok(v1::BatchGetResponse { id: frame.id, first, results, done: part == last })
             })
             .collect()
-    }
-
-    fn put_frame(
-        &self,
-        frame: v1::BatchPutRequest,
-        fault: Option<&Fault>,
-    ) -> Result<v1::BatchPutResponse, Status> {
-        check_batch_put(&frame)?;
-        if frame.atomic {
-            return Ok(self.put_whole(frame, fault));
-        }
-        let mut results = Vec::new();
-        let mut errors = ErrorBudget::new();
-        for (index, operation) in frame.operations.into_iter().enumerate() {
-            let offset = frame.serial_offsets.get(index).map_or(index as u64, |at| u64::from(*at));
-            let done = Write::try_from(operation).and_then(|write| {
-                if let Some(Fault::FailAll(error)) = fault {
-                    return Err(error.clone());
-                }
-                let hint = {
-                    let state = self.state.lock();
-                    hint_for(&state, write.key(), &frame.routes).copied()
-                };
-                if let (Some(Fault::ForgetThenLose), 0) = (fault, index) {
-                    return Err(ApiError::new(vmemkv_proto::ErrorKind::Aborted, "forgotten"));
-                }
-                let done = self.write_once(&write, hint.as_ref(), frame.request_id, offset)?;
-                match fault {
-                    Some(Fault::ForgetThenLose) => {
-                        Err(ApiError::new(vmemkv_proto::ErrorKind::Unavailable, "who knows"))
-                    }
-                    _ => Ok(done),
-                }
-            });
-            let (result, existed) = match done {
-                Ok((true, existed, _)) => (batch_put_result::Result::Applied(true), existed),
-                Ok((false, _, current)) => (
-                    batch_put_result::Result::NotApplied(v1::NotApplied {
-                        current,
-                        ..Default::default()
-                    }),
-                    false,
-                ),
-                Err(error) => (batch_put_result::Result::Error(errors.encode(&error)), false),
-            };
-            results.push(v1::BatchPutResult { result: Some(result), existed });
-        }
-        Ok(v1::BatchPutResponse { id: frame.id, first: 0, results, done: true })
     }
 
     fn scan_chunk(

@@ -6,6 +6,7 @@
 
 mod atomic;
 mod door;
+mod frame;
 mod kv;
 mod router;
 mod state;
@@ -27,7 +28,7 @@ use vmemkv_proto::v1::router_server::RouterServer;
 pub use self::door::Farewell;
 pub use self::kv::FakeKv;
 pub use self::router::FakeRouter;
-pub use self::state::{Fault, State};
+pub use self::state::{Fate, Fault, State};
 
 /// Streams that a server takes of one connection at once. More wait, as with real ones, which take more.
 pub const MAX_STREAMS: u32 = 300;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tonic::Status;
 use vmemkv_proto::check::unimplemented;
+use vmemkv_proto::convert::Write;
 use vmemkv_proto::v1::routing_error::Kind;
 use vmemkv_proto::{ApiError, ErrorKind, v1};
 
@@ -29,6 +30,17 @@ pub enum Fault {
     /// Of the next frame of writes: the first one's session is forgotten, the others are applied and
     /// their answers lost.
     ForgetThenLose,
+    /// What becomes of the first writes of the next frame; with a status, its whole answer is lost.
+    Each(Vec<Fate>, Option<Status>),
+}
+
+/// What becomes of one write of a frame.
+#[derive(Clone, Debug)]
+pub enum Fate {
+    Done,
+    Refused(ApiError),
+    /// Applied, and answered with an unknown outcome.
+    Unsure,
 }
 
 pub struct State {
@@ -40,6 +52,10 @@ pub struct State {
     pub calls: HashMap<&'static str, usize>,
     /// The key of each operation that was applied, in order.
     pub applied: Vec<Bytes>,
+    /// The same with all that they say, but for atomic frames and increments.
+    pub writes: Vec<Write>,
+    /// False: as an older release.
+    pub keeps_key_order: bool,
     /// The time to live of the keys that have one.
     pub ttls: BTreeMap<Vec<u8>, u64>,
     /// The grpc-timeout of the last call.
@@ -88,6 +104,8 @@ impl Default for State {
             faults: HashMap::new(),
             calls: HashMap::new(),
             applied: Vec::new(),
+            writes: Vec::new(),
+            keeps_key_order: true,
             ttls: BTreeMap::new(),
             timeout: None,
             traceparent: None,

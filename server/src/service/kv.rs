@@ -36,7 +36,7 @@ use vmemkv_engine::RequestId;
 use vmemkv_proto::check::{check_request_id, invalid, unimplemented};
 use vmemkv_proto::v1::kv_server::{Kv, KvServer};
 use vmemkv_proto::v1::routing_error::Kind;
-use vmemkv_proto::{ApiError, v1};
+use vmemkv_proto::{ApiError, key_order, v1};
 use vmemkv_secure::{Holding, JudgedKv};
 
 use self::caller::Caller;
@@ -147,7 +147,7 @@ impl Kv for KvService {
         request: Request<Streaming<v1::BatchPutRequest>>,
     ) -> Result<Response<Self::BatchPutStream>, Status> {
         let caller = Caller::of(&self.node, &request);
-        Ok(Response::new(batch_put::serve(caller, request.into_inner())))
+        Ok(key_order::announce(batch_put::serve(caller, request.into_inner())))
     }
 
     type ScanStream = ReceiverStream<Result<v1::ScanResponse, Status>>;

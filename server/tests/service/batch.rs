@@ -37,7 +37,9 @@ async fn batch_put(
     frames: Vec<v1::BatchPutRequest>,
 ) -> Result<Vec<v1::BatchPutResponse>, tonic::Status> {
     let mut client = fixture.client().await;
-    let mut answers = client.batch_put(tokio_stream::iter(frames)).await?.into_inner();
+    let response = client.batch_put(tokio_stream::iter(frames)).await?;
+    assert!(vmemkv_proto::key_order::is_announced(&response));
+    let mut answers = response.into_inner();
     let mut all = Vec::new();
     while let Some(answer) = answers.message().await? {
         all.push(answer);
@@ -300,11 +302,13 @@ async fn a_frame_waits_for_disk_space_once() {
     ready(&fixture.server).await;
     let value = Bytes::from(vec![7; 100_000]);
     for round in 0..1000 {
-        let delete = v1::DeleteOperation { key: "000/00".into(), ..Default::default() };
-        let delete = batch_operation::Operation::Delete(delete);
         let mut operations: Vec<_> =
             (0..20).map(|n| put_operation(&format!("{round:03}/{n:02}"), value.clone())).collect();
-        operations.push(v1::BatchOperation { operation: Some(delete) });
+        for key in ["000/00".to_owned(), format!("{round:03}/19")] {
+            let delete = v1::DeleteOperation { key: key.into(), ..Default::default() };
+            let delete = batch_operation::Operation::Delete(delete);
+            operations.push(v1::BatchOperation { operation: Some(delete) });
+        }
         let answers = batch_put(&fixture, vec![frame(1, operations)]).await.unwrap();
         let results: Vec<_> = answers
             .into_iter()
@@ -318,6 +322,10 @@ async fn a_frame_waits_for_disk_space_once() {
         let Some(first) = results.iter().position(is_refused) else { continue };
         assert!(results[first..20].iter().all(is_refused), "{results:?}");
         assert_eq!(results[20], batch_put_result::Result::Applied(true), "deletes go on");
+        assert!(
+            is_refused(&results[21]),
+            "M23: not past the put of their key, which may come again"
+        );
         let mut admin = NodeAdminClient::new(channel(&fixture.server).await);
         let stats = admin.get_stats(v1::GetStatsRequest::default()).await.unwrap().into_inner();
         assert_eq!(stats.stalls.unwrap().disk_refusals, 1, "the others were not tried");

@@ -9,9 +9,9 @@ use vmemkv_proto::check::{check_key, operation_bytes};
 use vmemkv_proto::convert::Write;
 use vmemkv_proto::limits::ENTRY_OVERHEAD_BYTES;
 use vmemkv_proto::v1::kv_client::KvClient;
-use vmemkv_proto::{ApiError, v1};
-use vmemkv_secure::Channel;
+use vmemkv_proto::{ApiError, key_order, v1};
 
+use crate::channel_pool::Connection;
 use crate::deadline::Deadline;
 use crate::dispatch::core::Core;
 use crate::dispatch::gather::Gather;
@@ -35,6 +35,7 @@ pub(crate) trait FrameKind: fmt::Debug + Sized + Send + Sync + 'static {
     const WRITE: bool;
 
     fn key(op: &Self::Op) -> &Bytes;
+    fn has_condition(op: &Self::Op) -> bool;
     /// Refuses an operation that is wrong by itself.
     fn check(op: &Self::Op) -> Result<(), ApiError>;
     /// What the operation counts for the limit of a frame.
@@ -54,7 +55,7 @@ pub(crate) trait FrameKind: fmt::Debug + Sized + Send + Sync + 'static {
     fn gather(core: &Core) -> &Gather<Self>;
     /// Sends a frame by itself.
     fn send(
-        channel: Channel,
+        connection: &Connection,
         ops: Vec<Self::Op>,
         routes: Vec<v1::RouteHint>,
         extra: Self::Extra,
@@ -75,6 +76,10 @@ impl FrameKind for Gets {
 
     fn key(op: &Bytes) -> &Bytes {
         op
+    }
+
+    fn has_condition(_: &Bytes) -> bool {
+        false
     }
 
     fn check(op: &Bytes) -> Result<(), ApiError> {
@@ -119,7 +124,7 @@ impl FrameKind for Gets {
     }
 
     async fn send(
-        channel: Channel,
+        connection: &Connection,
         keys: Vec<Bytes>,
         routes: Vec<v1::RouteHint>,
         (): (),
@@ -127,7 +132,8 @@ impl FrameKind for Gets {
     ) -> Result<Answers<v1::BatchGetResult>, Status> {
         let frame = v1::BatchGetRequest { id: 1, keys, routes };
         let frames = once(async { frame });
-        let answers = limited!(KvClient::new(channel)).batch_get(timed(frames, deadline)).await?;
+        let mut client = limited!(KvClient::new(connection.channel()));
+        let answers = client.batch_get(timed(frames, deadline)).await?;
         Ok(read(answers.into_inner(), |answer| (answer.first, answer.results, answer.done)))
     }
 }
@@ -157,6 +163,14 @@ impl FrameKind for Puts {
             Some(v1::batch_operation::Operation::Put(put)) => &put.key,
             Some(v1::batch_operation::Operation::Delete(delete)) => &delete.key,
             None => &NONE,
+        }
+    }
+
+    fn has_condition(op: &v1::BatchOperation) -> bool {
+        match &op.operation {
+            Some(v1::batch_operation::Operation::Put(put)) => put.condition.is_some(),
+            Some(v1::batch_operation::Operation::Delete(delete)) => delete.condition.is_some(),
+            None => false,
         }
     }
 
@@ -217,7 +231,7 @@ impl FrameKind for Puts {
     }
 
     async fn send(
-        channel: Channel,
+        connection: &Connection,
         operations: Vec<v1::BatchOperation>,
         routes: Vec<v1::RouteHint>,
         extra: PutsExtra,
@@ -228,7 +242,9 @@ impl FrameKind for Puts {
         let frame =
             v1::BatchPutRequest { id: 1, operations, atomic, request_id, routes, serial_offsets };
         let frames = once(async { frame });
-        let answers = limited!(KvClient::new(channel)).batch_put(timed(frames, deadline)).await?;
+        let mut client = limited!(KvClient::new(connection.channel()));
+        let answers = client.batch_put(timed(frames, deadline)).await?;
+        connection.note_key_order(key_order::is_announced(&answers));
         Ok(read(answers.into_inner(), |answer| (answer.first, answer.results, answer.done)))
     }
 }

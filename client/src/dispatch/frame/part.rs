@@ -17,11 +17,13 @@ use crate::dispatch::failure::Failure;
 use crate::dispatch::plan::Plan;
 use crate::routes::Route;
 
+/// An operation, by its index in the frame, and the route that it is sent along.
+pub(crate) type Member = (usize, Arc<Route>);
+
 /// Operations that were sent to one server.
 pub(crate) struct Part<K: FrameKind> {
-    /// Indexes in the frame, ascending, with the route that each was sent along; without those
-    /// whose results have come.
-    waiting: VecDeque<(usize, Arc<Route>)>,
+    /// Ascending; without those whose results have come.
+    waiting: VecDeque<Member>,
     /// Results that have come and were not taken.
     ready: VecDeque<Ready<K>>,
     source: Source<K>,
@@ -40,39 +42,49 @@ enum Source<K: FrameKind> {
 }
 
 impl<K: FrameKind> Part<K> {
-    /// Sends operations; a failure to do so is that of the part.
+    /// Sends the members' operations of a frame; a failure to do so is that of the part. Also answers the
+    /// [followers](super::order) that were left out, since the server is not known to keep their order.
     pub(crate) async fn send(
         plan: &Plan,
-        members: Vec<(usize, Arc<Route>)>,
-        ops: Vec<K::Op>,
-        extra: K::Extra,
+        mut members: Vec<Member>,
+        frame: &[K::Op],
+        extra: &K::Extra,
         total: Deadline,
-    ) -> Self {
-        let source = match Self::open(plan, &members, ops, extra, total).await {
-            Ok((connection, answers)) => Source::Open { connection, answers, came: 0 },
-            Err(failure) => Source::Failed(failure),
+        is_follower: impl Fn(usize) -> bool,
+    ) -> (Self, Vec<usize>) {
+        let mut left_out = Vec::new();
+        let opened = async {
+            let (_, first) = members.first().ok_or_else(|| Failure::of_lag("an empty part"))?;
+            let connection = plan.connect(first).await?;
+            if K::WRITE && !connection.keeps_key_order() {
+                let followers = members.extract_if(.., |(index, _)| is_follower(*index));
+                left_out.extend(followers.map(|(index, _)| index));
+                members.shrink_to_fit();
+            }
+            Self::open(plan, connection, &members, frame, extra, total).await
         };
-        Self { waiting: members.into(), ready: VecDeque::new(), source }
+        let source = opened.await.unwrap_or_else(Source::Failed);
+        (Self { waiting: members.into(), ready: VecDeque::new(), source }, left_out)
     }
 
     async fn open(
         plan: &Plan,
-        members: &[(usize, Arc<Route>)],
-        ops: Vec<K::Op>,
-        extra: K::Extra,
+        connection: Connection,
+        members: &[Member],
+        frame: &[K::Op],
+        extra: &K::Extra,
         total: Deadline,
-    ) -> Result<(Connection, Answers<K::Result>), Failure> {
-        let Some((_, first)) = members.first() else {
-            return Err(Failure::of_lag("an empty part"));
-        };
-        let connection = plan.connect(first).await?;
+    ) -> Result<Source<K>, Failure> {
         if plan.deadline().has_passed() {
             return Err(Failure::not_sent(Deadline::passed(K::NAME)));
         }
         let routes = hints(members.iter().map(|(_, route)| &**route));
-        let sent = K::send(connection.channel(), ops, routes, extra, total);
-        match plan.deadline().bound(sent).await {
-            Some(Ok(answers)) => Ok((connection, answers)),
+        let indexes: Vec<_> = members.iter().map(|(index, _)| *index).collect();
+        let ops = indexes.iter().map(|index| frame[*index].clone()).collect();
+        let sent = K::send(&connection, ops, routes, K::part(extra, &indexes), total);
+        let sent = plan.deadline().bound(sent).await;
+        match sent {
+            Some(Ok(answers)) => Ok(Source::Open { connection, answers, came: 0 }),
             Some(Err(status)) => {
                 let failure = Failure::of_status(&status, K::WRITE);
                 if failure.is_broken() {
@@ -127,6 +139,11 @@ impl<K: FrameKind> Part<K> {
         Ok(())
     }
 
+    /// Whether all its operations have been taken out.
+    pub(crate) fn is_spent(&self) -> bool {
+        self.waiting.is_empty() && self.ready.is_empty()
+    }
+
     /// The next result, if it has come.
     pub(crate) fn peek(&self) -> Option<&Ready<K>> {
         self.ready.front()
@@ -144,7 +161,7 @@ impl<K: FrameKind> Part<K> {
     }
 
     /// All that is still waited for, with the routes.
-    pub(crate) fn members(&self) -> impl Iterator<Item = &(usize, Arc<Route>)> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
         self.waiting.iter()
     }
 
@@ -169,16 +186,31 @@ impl<K: FrameKind> Part<K> {
     }
 }
 
+/// Splits members by the server that their routes lead to; each server's keep their order.
+pub(crate) fn by_owner(members: Vec<Member>) -> Vec<Vec<Member>> {
+    let mut parts: Vec<Vec<Member>> = Vec::new();
+    for member in members {
+        let route = &member.1;
+        let place = parts.binary_search_by(|part| part[0].1.owner().cmp(&route.owner()));
+        match place {
+            Ok(at) => parts[at].push(member),
+            Err(at) => parts.insert(at, vec![member]),
+        }
+    }
+    parts
+}
+
 /// What requests along these routes say. Of two that name one shard, a server looks at the first: the
 /// newer one.
 pub(crate) fn hints<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<v1::RouteHint> {
     let mut hints: Vec<v1::RouteHint> = Vec::new();
     for hint in routes.filter_map(Route::hint) {
-        if !hints.contains(&hint) {
+        if hints.last() != Some(&hint) {
             hints.push(hint);
         }
     }
-    hints.sort_by_key(|hint| Reverse(hint.epoch));
+    hints.sort_unstable_by_key(|hint| (Reverse(hint.epoch), hint.shard_id, hint.node_id));
+    hints.dedup();
     hints
 }
 

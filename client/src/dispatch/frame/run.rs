@@ -1,18 +1,19 @@
 //! [`FrameRun`]: one frame under way.
 //!
-//! A frame is worked on in segments, each up to the first key that repeats (frames of reads have one):
-//! within a segment nothing depends on order, so that what was refused can be sent again.
+//! A frame is worked on in segments, one after the other. It has only one, unless a key is written again behind a
+//! write with a condition.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
-use vmemkv_proto::{ApiError, ErrorKind};
+use vmemkv_proto::ErrorKind;
 
 use super::kind::FrameKind;
-use super::part::{Part, Ready};
+use super::order::KeyOrder;
+use super::part::{Member, Part, Ready, by_owner};
+use super::rules::Rules;
 use crate::deadline::Deadline;
 use crate::dispatch::core::Core;
 use crate::dispatch::failure::Failure;
@@ -20,9 +21,6 @@ use crate::dispatch::plan::{Plan, generation_of};
 use crate::error::Error;
 use crate::routes::Route;
 use crate::session::Ticket;
-
-/// An operation, by its index, and the route that it is sent along.
-type Member = (usize, Arc<Route>);
 
 /// A frame under way: [`FrameRun::next`] gives its results in order.
 pub(crate) struct FrameRun<K: FrameKind> {
@@ -38,15 +36,14 @@ pub(crate) struct FrameRun<K: FrameKind> {
     next: usize,
     /// End of the segment that was sent.
     sent: usize,
-    /// Per operation that was sent: the index of its part.
-    owners: Vec<usize>,
+    /// Per operation: the index of its part, while it is in one.
+    owners: Vec<Option<usize>>,
     parts: Vec<Part<K>>,
     /// Parts of which one operation was given up: the others are not waited for again.
     given_up: HashSet<usize>,
     /// Errors of operations that could not be sent at all.
     unsent: HashMap<usize, Error>,
-    /// Keys of writes whose outcome is unknown.
-    unresolved: HashSet<Bytes>,
+    order: KeyOrder,
     /// Names of the writes, if they are this client's.
     ticket: Option<Ticket>,
     /// The writes have names: they are applied once, however often they are sent.
@@ -72,10 +69,12 @@ impl<K: FrameKind> FrameRun<K> {
             K::name(&mut extra, Some(ticket.request_id()));
         }
         let named = K::WRITE && K::is_named(&extra);
+        let wrong = |(index, op)| Some((index, K::check(op).err()?.into()));
+        let unsent = ops.iter().enumerate().filter_map(wrong).collect();
         let mut run = Self {
             core: Arc::clone(core),
             plan: Plan::new(core, K::NAME, deadline, K::WRITE),
-            owners: vec![usize::MAX; ops.len()],
+            owners: vec![None; ops.len()],
             ops,
             extra,
             deadline,
@@ -84,8 +83,8 @@ impl<K: FrameKind> FrameRun<K> {
             sent: 0,
             parts: Vec::new(),
             given_up: HashSet::new(),
-            unsent: HashMap::new(),
-            unresolved: HashSet::new(),
+            unsent,
+            order: KeyOrder::default(),
             ticket,
             named,
             unsure: HashMap::new(),
@@ -116,107 +115,128 @@ impl<K: FrameKind> FrameRun<K> {
             self.send_segment().await;
         }
         let result = self.resolve(self.next).await;
+        self.advance();
+        Some(result)
+    }
+
+    /// The same if it has come and is no error, as most are: they need no clock.
+    pub(crate) fn next_at_hand(&mut self) -> Option<K::Result> {
+        let owner = (*self.owners.get(self.next)?)?;
+        let part = &mut self.parts[owner];
+        if K::error(&part.peek()?.result).is_some() {
+            return None;
+        }
+        let ready = part.pop()?;
+        debug_assert_eq!(ready.index, self.next);
+        self.plan.progressed();
+        self.advance();
+        Some(ready.result)
+    }
+
+    fn advance(&mut self) {
         self.next += 1;
         if self.next == self.sent {
             self.parts.clear();
             self.given_up.clear();
         }
-        Some(result)
     }
 
     fn start_step(&mut self) {
         self.plan.set_deadline(self.deadline.min(Deadline::within(self.step)));
     }
 
-    /// Sends the operations from `self.sent` on, up to the first key that repeats.
+    /// Sends the segment that begins at `self.sent`.
     async fn send_segment(&mut self) {
-        let begin = self.sent;
-        let mut end = self.ops.len();
-        if K::WRITE {
-            let mut keys = HashSet::with_capacity(end - begin);
-            let fresh = self.ops[begin..].iter().take_while(|op| keys.insert(K::key(op))).count();
-            end = begin + fresh;
-        }
+        let Self { ops, unsent, order, .. } = self;
+        let valid = (self.sent..ops.len()).filter(|index| !unsent.contains_key(index));
+        let write = |index: usize| (index, &K::key(&ops[index])[..], K::has_condition(&ops[index]));
+        let cut = if K::WRITE { order.begin_segment(valid.clone().map(write)) } else { None };
+        let end = cut.unwrap_or(ops.len());
+        let mut indexes = Vec::with_capacity(end - self.sent);
+        indexes.extend(valid.take_while(|index| *index < end));
         self.sent = end;
-        let mut members = Vec::with_capacity(end - begin);
-        for index in begin..end {
-            if let Err(refused) = K::check(&self.ops[index]) {
-                self.unsent.insert(index, refused.into());
-            } else if self.unresolved.contains(K::key(&self.ops[index])) {
-                let message = "an earlier write of this key in the frame has an unknown outcome";
-                let refused = ApiError::unavailable(message, 0);
-                self.unsent.insert(index, refused.into());
-            } else {
-                members.push(index);
-            }
-        }
-        self.send(members).await;
+        self.send(indexes).await;
     }
 
-    /// Sends operations, split by who owns their keys.
-    async fn send(&mut self, members: Vec<usize>) {
-        let mut groups: HashMap<(u64, String), Vec<Member>> = HashMap::new();
-        let mut last: Option<Arc<Route>> = None;
-        for index in members {
-            let key = K::key(&self.ops[index]).clone();
-            let known = last.clone().filter(|route| self.leads_to(route, &key));
-            let route = match known {
-                Some(route) => route,
-                None => match self.plan.route(&key).await {
-                    Ok(route) => route,
-                    Err(error) => {
-                        self.unsent.insert(index, error);
-                        continue;
-                    }
-                },
-            };
-            last = Some(Arc::clone(&route));
-            // M10: a server whose data has begun anew does not know what became of this request, so it could be applied
-            // twice. So could one that is sent again without its request id.
-            if let Some((error, was)) = self.unsure.get(&index)
-                && (!self.named || *was != generation_of(&route))
-            {
-                self.unsent.insert(index, error.clone());
-                continue;
-            }
-            let node = (route.shard().node_id, route.shard().address.clone());
-            groups.entry(node).or_default().push((index, route));
-        }
+    /// Sends operations, given ascending, split by who owns their keys.
+    async fn send(&mut self, indexes: Vec<usize>) {
+        let members = self.route(indexes).await;
         if let Some(ticket) = &self.ticket {
             K::name(&mut self.extra, Some(ticket.request_id()));
         }
-        let (plan, ops, extra, deadline) = (&self.plan, &self.ops, &self.extra, self.deadline);
-        let parts = join_all(groups.into_values().map(|members| {
-            let ops = members.iter().map(|(index, _)| ops[*index].clone()).collect();
-            let indexes: Vec<_> = members.iter().map(|(index, _)| *index).collect();
-            async move {
-                let extra = K::part(extra, &indexes);
-                let part = Part::send(plan, members, ops, extra, deadline).await;
-                (indexes, part)
-            }
-        }))
-        .await;
-        for (indexes, part) in parts {
-            for index in indexes {
-                self.owners[index] = self.parts.len();
-            }
-            self.parts.push(part);
+        let Self { plan, ops, extra, order, next, deadline, .. } = &*self;
+        let is_follower = |index| order.follows(index, *next).is_some();
+        let send = |members| Part::send(plan, members, ops, extra, *deadline, is_follower);
+        let parts = join_all(by_owner(members).into_iter().map(send)).await;
+        for (part, followers) in parts {
+            self.keep(part);
+            self.order.defer(followers);
         }
     }
 
-    /// Whether the newest route of a key is this one; spares most look-ups in sorted frames.
-    fn leads_to(&self, route: &Arc<Route>, key: &Bytes) -> bool {
-        route.shard().contains(key)
-            && self.core.table.cached(key).is_some_and(|known| Arc::ptr_eq(&known, route))
+    /// Keeps a part in the place of a spent one, if there is any: a frame may take thousands, one after the other.
+    fn keep(&mut self, part: Part<K>) {
+        let owner = self.parts.iter().position(Part::is_spent).unwrap_or(self.parts.len());
+        for (index, _) in part.members() {
+            self.owners[*index] = Some(owner);
+        }
+        self.given_up.remove(&owner);
+        match self.parts.get_mut(owner) {
+            Some(spent) => *spent = part,
+            None => self.parts.push(part),
+        }
+    }
+
+    /// Those of the operations that can be sent now; the others are deferred, or get their error.
+    async fn route(&mut self, indexes: Vec<usize>) -> Vec<Member> {
+        let known =
+            self.core.table.cached_each(indexes.iter().map(|index| K::key(&self.ops[*index])));
+        let mut members: Vec<Member> = Vec::with_capacity(indexes.len());
+        for (index, known) in indexes.into_iter().zip(known) {
+            self.owners[index] = None;
+            let key = K::key(&self.ops[index]);
+            let route = if let Some(error) = self.order.failure_of(key) {
+                Err(error.clone())
+            } else if let Some(before) = self.order.follows(index, self.next) {
+                let Ok(at) = members.binary_search_by_key(&before, |(index, _)| *index) else {
+                    self.order.defer([index]);
+                    continue;
+                };
+                Ok(Arc::clone(&members[at].1))
+            } else if let Some(route) = known {
+                Ok(route)
+            } else {
+                self.plan.route(key).await
+            };
+            match route.and_then(|route| self.check_doubt(index, &route).map(|()| route)) {
+                Ok(route) => members.push((index, route)),
+                Err(error) => drop(self.unsent.insert(index, error)),
+            }
+        }
+        members
+    }
+
+    /// M10: a server whose data has begun anew does not know what became of a request, so it could be applied
+    /// twice. So could one that is sent again without its request id.
+    fn check_doubt(&self, index: usize, route: &Route) -> Result<(), Error> {
+        match self.unsure.get(&index) {
+            Some((error, was)) if !self.named || *was != generation_of(route) => Err(error.clone()),
+            _ => Ok(()),
+        }
     }
 
     /// The result of one operation, whatever it takes.
     async fn resolve(&mut self, index: usize) -> K::Result {
         loop {
             if let Some(error) = self.unsent.remove(&index) {
-                return K::failed(self.settle(index, &error).to_wire());
+                return self.fail(index, &error);
             }
-            let owner = self.owners[index];
+            let Some(owner) = self.owners[index] else {
+                let deferred = self.order.take_deferred();
+                debug_assert_eq!(deferred.first(), Some(&index));
+                self.send(deferred).await;
+                continue;
+            };
             let filled = self.parts[owner].fill(self.plan.deadline()).await;
             let (failure, route, came) = match filled {
                 Ok(()) => {
@@ -247,9 +267,6 @@ impl<K: FrameKind> FrameRun<K> {
                 self.send(again).await;
                 continue;
             }
-            if self.named && failure.error().is_unknown() && failure.may_retry(false) {
-                self.doubt(owner, came, &failure);
-            }
             self.plan.forget_unsure();
             let after = if self.given_up.contains(&owner) {
                 Err(failure.error().clone())
@@ -265,6 +282,10 @@ impl<K: FrameKind> FrameRun<K> {
                 }
                 self.parts[owner].skip_waiting();
                 return self.fail(index, &error);
+            }
+            // Behind a sure refusal may have come results that are not, and are sent again with it.
+            if self.named && (came || failure.error().is_unknown()) {
+                self.doubt(owner, came, &failure);
             }
             self.plan.forget_unsure();
             let again = self.take(owner, came);
@@ -347,7 +368,7 @@ impl<K: FrameKind> FrameRun<K> {
         match K::error(&ready.result) {
             Some(error) => {
                 let failure = Failure::of_wire(error, K::WRITE);
-                if self.named {
+                if self.named || self.unsure.contains_key(&index) {
                     let error = self.settle(index, failure.error());
                     self.note(index, &error);
                     return K::failed(error.to_wire());
@@ -365,42 +386,11 @@ impl<K: FrameKind> FrameRun<K> {
         K::failed(error.to_wire())
     }
 
-    /// Remembers a write whose outcome is unknown.
+    /// Remembers a write that has failed; one that is wrong by itself fails alone.
     fn note(&mut self, index: usize, error: &Error) {
-        if K::WRITE && error.is_unknown() {
-            self.unresolved.insert(K::key(&self.ops[index]).clone());
+        let op = &self.ops[index];
+        if K::WRITE && K::check(op).is_ok() {
+            self.order.note_failure(K::key(op), K::has_condition(op), error);
         }
-    }
-}
-
-/// What may be sent again.
-struct Rules<'a> {
-    /// The names are this client's.
-    own: bool,
-    named: bool,
-    unsure: &'a HashMap<usize, (Error, u64)>,
-}
-
-impl Rules<'_> {
-    fn refusal<K: FrameKind>(&self, ready: &Ready<K>) -> Option<Failure> {
-        let failure = Failure::of_wire(K::error(&ready.result)?, K::WRITE);
-        let again = failure.may_retry(K::WRITE && !self.named)
-            || self.lacks_names(ready.index, &failure, true);
-        again.then_some(failure)
-    }
-
-    /// The server does not know names, or has forgotten the session, and nothing is in doubt: this
-    /// attempt did nothing, and the next one goes as it did before there were names.
-    fn lacks_names(&self, index: usize, failure: &Failure, came: bool) -> bool {
-        let error = failure.error();
-        let lacks = match error.kind() {
-            ErrorKind::Unimplemented => {
-                error.message().contains("request_id") && !error.is_unknown()
-            }
-            // Of this operation; a whole part has never ended so.
-            ErrorKind::Aborted => came,
-            _ => false,
-        };
-        self.own && lacks && !self.unsure.contains_key(&index)
     }
 }

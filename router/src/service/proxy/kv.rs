@@ -3,7 +3,7 @@
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use vmemkv_proto::convert::Scan;
-use vmemkv_proto::v1;
+use vmemkv_proto::{key_order, v1};
 use vmemkv_secure::Holding;
 use vmemkv_trace::Timed;
 
@@ -68,7 +68,7 @@ impl v1::kv_server::Kv for Proxy {
         &self,
         request: Request<Streaming<v1::BatchPutRequest>>,
     ) -> Result<Response<Self::BatchPutStream>, Status> {
-        Ok(Response::new(frames::puts(self.dispatcher.clone(), self.stop.clone(), request)))
+        Ok(key_order::announce(frames::puts(self.dispatcher.clone(), self.stop.clone(), request)))
     }
 
     async fn scan(

@@ -81,6 +81,20 @@ fn key(n: usize) -> String {
 }
 
 #[tokio::test]
+async fn writes_of_one_key_reach_their_server_in_one_frame() {
+    let set = set().await;
+    let mut frames = 0;
+    // Each connection has to hear first that its other end keeps their order.
+    for _ in 0..3 {
+        let calls = set.fake.calls("batch_put");
+        let results = set.client.batch_put((0..50).map(|n| Operation::put("k", key(n)))).await;
+        assert!(results.iter().all(Result::is_ok));
+        frames = set.fake.calls("batch_put") - calls;
+    }
+    assert_eq!((frames, set.client.get("k").await.unwrap()), (1, Some(key(49).into())));
+}
+
+#[tokio::test]
 async fn single_calls() {
     let mut set = set().await;
     let client = &set.client;

@@ -1,7 +1,7 @@
 //! BatchPut: frames of writes.
 //!
 //! Invariants: the writes of a stream are applied in order, frame by frame; results leave once all
-//! of them that are sent together are durable; a failing operation fails itself only, unless the frame is
+//! of them that are sent together are durable; a failing operation fails [its key](FailedKeys) only, unless the frame is
 //! [atomic](super::atomic_put); a frame waits for disk space once, not for each of its puts; values that
 //! conditions met are held up to a bound, and count among the buffers; a frame that takes long is answered bit by bit, and ends with its
 //! caller.
@@ -16,6 +16,7 @@ use tonic::{Status, Streaming};
 use vmemkv_engine::{Engine, Lsn, RequestId, Written};
 use vmemkv_proto::check::check_batch_put;
 use vmemkv_proto::convert::Write;
+use vmemkv_proto::key_order::FailedKeys;
 use vmemkv_proto::limits::ANSWER_TARGET_BYTES;
 use vmemkv_proto::v1::batch_put_result;
 use vmemkv_proto::{ApiError, v1};
@@ -118,6 +119,7 @@ async fn apply_frame(
         access: caller.access.clone(),
         holding: caller.holding.clone(),
         full: None,
+        failed: FailedKeys::default(),
     };
     let mut begun = false;
     while operations.left() > 0 {
@@ -164,6 +166,7 @@ struct Operations {
     holding: Holding,
     /// The refusal of a put that has waited for disk space in vain.
     full: Option<ApiError>,
+    failed: FailedKeys,
 }
 
 impl Operations {
@@ -195,17 +198,17 @@ fn apply_some(
         && !is_time()
         && let Some((operation, id)) = operations.next()
     {
-        let is_put = is_put(&operation);
-        let outcome = match &operations.full {
-            Some(full) if is_put => Err(full.clone()),
-            _ => operations
-                .access
-                .operation(&operation)
-                .and_then(|()| apply(node, engine, admission, routes, operation, id))
-                .and_then(|written| {
-                    hold_met(&operations.holding, written.current.as_deref()).map(|()| written)
-                }),
-        };
+        let Operations { access, holding, full, failed, .. } = operations;
+        let write = access.operation(&operation).and_then(|()| Write::try_from(operation));
+        let outcome = write.and_then(|write| {
+            failed.attempt(&write, || {
+                if let (Some(full), Write::Put(_)) = (&full, &write) {
+                    return Err(full.clone());
+                }
+                let written = apply(node, engine, admission, routes, &write, id)?;
+                hold_met(holding, written.current.as_deref()).map(|()| written)
+            })
+        });
         if let Err(error) = &outcome
             && engine_error::is_disk_full(error)
         {
@@ -222,14 +225,12 @@ fn apply(
     engine: &Engine,
     admission: &Admission,
     routes: &[v1::RouteHint],
-    operation: v1::BatchOperation,
+    write: &Write,
     id: Option<Result<RequestId, ApiError>>,
 ) -> Outcome {
-    let is_put = is_put(&operation);
-    let write = Write::try_from(operation)?;
     admission.check_key_of_frame(write.key(), routes)?;
-    let mut written = write::apply(node, engine, &write, id.transpose()?.as_ref())?;
-    written.existed &= written.applied && !is_put;
+    let mut written = write::apply(node, engine, write, id.transpose()?.as_ref())?;
+    written.existed &= written.applied && matches!(write, Write::Delete(_));
     Ok(written)
 }
 
