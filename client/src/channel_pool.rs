@@ -10,8 +10,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use hyper::client::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vmemkv_proto::limits::{ANSWER_WINDOW_BYTES, HTTP2_FRAME_BYTES};
@@ -168,16 +166,14 @@ impl ChannelPool {
     async fn dial(&self, address: &str) -> Result<Channel> {
         let origin = format!("http://{address}").parse().map_err(invalid("address"))?;
         let user_agent = self.shared.user_agent.parse().map_err(invalid("user_agent"))?;
-        let mut http2 = http2::Builder::new(TokioExecutor::new());
-        http2
-            .timer(TokioTimer::new())
-            .keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            .keep_alive_while_idle(true)
-            .max_frame_size(HTTP2_FRAME_BYTES)
-            .initial_stream_window_size(ANSWER_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let link = self.shared.wire.link(LinkSettings { origin, user_agent, http2 });
+        let link = self.shared.wire.link(LinkSettings {
+            origin,
+            user_agent,
+            stream_window_bytes: ANSWER_WINDOW_BYTES,
+            connection_window_bytes: CONNECTION_WINDOW_BYTES,
+            keepalive: KEEPALIVE,
+            keepalive_timeout: KEEPALIVE_TIMEOUT,
+        });
         let reason = match tokio::time::timeout(CONNECT_TIMEOUT, link).await {
             Ok(Ok(channel)) => return Ok(channel),
             Ok(Err(error)) => chain(&*error),

@@ -8,19 +8,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
-use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
-use vmemkv_proto::limits::{HTTP2_FRAME_BYTES, MAX_MESSAGE_BYTES};
+use tower::ServiceBuilder;
+use vmemkv_proto::limits::MAX_MESSAGE_BYTES;
+use vmemkv_secure::transport::{self, PortSettings};
 use vmemkv_secure::{Buffers, CallPlaces, Door, Guard, HttpListener, Wire};
 use vmemkv_trace::TraceLayer;
 
 use crate::error::{Error, Result};
 use crate::service::method_counts::{CountLayer, MethodCounts};
+use crate::service::time_left::answer_in_time;
 
 /// Messages may be this long in both directions: the published limit, and room for what surrounds
 /// the keys and values.
@@ -37,10 +37,8 @@ const STREAM_WINDOW: u32 = 1 << 20;
 /// So many streams may wait with all that they may send before the others of their connection wait, too.
 const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 const KEEPALIVE: Duration = Duration::from_secs(20);
-/// How long to wait after a connection could not be accepted.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// After this age a connection takes no new calls, so that callers spread over routers again; it ends with
-/// the last stream on it. No grace is set: with one, tonic asks nobody to leave and cuts whatever streams.
+/// the last stream on it.
 const CONNECTION_AGE: Duration = Duration::from_secs(600);
 
 /// A bound port that does not accept yet.
@@ -98,7 +96,8 @@ impl Port {
 /// A port that is served.
 pub(crate) struct Served {
     what: &'static str,
-    stop: watch::Sender<bool>,
+    /// Dropped, it stops the port.
+    stop: DropGuard,
     task: JoinHandle<()>,
 }
 
@@ -118,37 +117,24 @@ impl Served {
         let (what, places) = (port.what, CallPlaces::new(port.calls));
         let (wire, door, buffers) = (port.wire.clone(), port.door, port.buffers.clone());
         let judge = wire.judge();
-        let incoming = TcpIncoming::from(port.listen()?)
-            .with_nodelay(Some(true))
-            .with_keepalive(Some(KEEPALIVE))
-            .then(|stream| async {
-                if stream.is_err() {
-                    // Out of descriptors, most likely: the transport would ask again at once.
-                    tokio::time::sleep(ACCEPT_RETRY).await;
-                }
-                stream
-            })
-            .map(move |stream| stream.map(|stream| wire.accept(door, stream)));
-        let mut server = Server::builder()
-            .max_frame_size(HTTP2_FRAME_BYTES)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .http2_adaptive_window(Some(false))
-            .max_concurrent_streams(MAX_STREAMS)
-            .http2_keepalive_interval(Some(KEEPALIVE))
-            .http2_keepalive_timeout(Some(KEEPALIVE))
-            .max_connection_age(age)
+        let never_cut = CancellationToken::new();
+        let incoming = transport::connections(port.listen()?, wire, door, never_cut, None);
+        let settings = PortSettings {
+            stream_window_bytes: STREAM_WINDOW,
+            connection_window_bytes: CONNECTION_WINDOW,
+            max_concurrent_streams: MAX_STREAMS,
+            keepalive: KEEPALIVE,
+            connection_age: Some(age),
+        };
+        let mut routes = routes.prepare();
+        let service = ServiceBuilder::new()
             .layer(counts.log.clone())
             .layer(CountLayer { counts, places, buffers })
             .layer(Guard)
             .layer(judge)
-            .layer(TraceLayer::new("vmemkv-router"));
-        let router = server.add_routes(routes);
-        Ok(Self::spawn(what, |stopped| async move {
-            if let Err(error) = router.serve_with_incoming_shutdown(incoming, stopped).await {
-                tracing::error!(%error, what, "a port is served no more");
-            }
-        }))
+            .layer(TraceLayer::new("vmemkv-router"))
+            .service_fn(move |request| answer_in_time(&mut routes, request));
+        Ok(Self::spawn(what, |stopping| transport::serve(incoming, service, settings, stopping)))
     }
 
     /// Serves HTTP.
@@ -156,37 +142,32 @@ impl Served {
         let what = port.what;
         let wire = port.wire.clone();
         let listener = HttpListener::new(wire, port.listen()?);
-        Ok(Self::spawn(what, |stopped| async move {
-            let serve = axum::serve(listener, router).with_graceful_shutdown(stopped);
+        Ok(Self::spawn(what, |stopping| async move {
+            let serve =
+                axum::serve(listener, router).with_graceful_shutdown(stopping.cancelled_owned());
             if let Err(error) = serve.await {
                 tracing::error!(%error, what, "a port is served no more");
             }
         }))
     }
 
-    fn spawn<F>(what: &'static str, serve: impl FnOnce(Stopped) -> F) -> Self
+    fn spawn<F>(what: &'static str, serve: impl FnOnce(CancellationToken) -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (stop, mut stops) = watch::channel(false);
-        let stopped: Stopped = Box::pin(async move {
-            // A sender that is gone stops the port as well.
-            drop(stops.wait_for(|stops| *stops).await);
-        });
-        Self { what, stop, task: tokio::spawn(serve(stopped)) }
+        let stopping = CancellationToken::new();
+        Self { what, stop: stopping.clone().drop_guard(), task: tokio::spawn(serve(stopping)) }
     }
 
     /// Accepts nothing more, and waits until what is open has ended, at most for the grace period.
     pub(crate) async fn shutdown(mut self, grace: Duration) {
-        self.stop.send_replace(true);
+        drop(self.stop);
         if tokio::time::timeout(grace, &mut self.task).await.is_err() {
             tracing::warn!(what = self.what, "calls are still open after the grace period");
             self.task.abort();
         }
     }
 }
-
-type Stopped = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
 #[cfg(test)]
 mod tests {
@@ -234,6 +215,27 @@ mod tests {
             () = tokio::time::sleep(Duration::from_secs(60)) => panic!("a connection stays"),
         }
         served.shutdown(Duration::ZERO).await;
+    }
+
+    #[tokio::test]
+    async fn a_method_that_does_not_answer_ends_with_the_deadline() {
+        let port = Port::bind("gRPC", "127.0.0.1:0".parse().unwrap()).unwrap();
+        // A link, since tonic's channel would end the call by itself.
+        let settings = vmemkv_secure::LinkSettings {
+            origin: format!("http://{}", port.address()).parse().unwrap(),
+            user_agent: 0.into(),
+            stream_window_bytes: STREAM_WINDOW,
+            connection_window_bytes: CONNECTION_WINDOW,
+            keepalive: KEEPALIVE,
+            keepalive_timeout: KEEPALIVE,
+        };
+        let silent = axum::Router::new().fallback(std::future::pending::<()>);
+        let _served = Served::grpc(port, silent.into(), Arc::default()).unwrap();
+        let mut caller = HealthClient::new(Wire::default().link(settings).await.unwrap());
+        let mut request = tonic::Request::new(HealthCheckRequest::default());
+        request.set_timeout(Duration::from_millis(1));
+        let answer = tokio::time::timeout(Duration::from_secs(60), caller.check(request)).await;
+        assert_eq!(answer.unwrap().unwrap_err().code(), tonic::Code::DeadlineExceeded);
     }
 
     #[tokio::test]

@@ -35,8 +35,6 @@ pub struct Caller {
 /// What a connection has under way, as those count it who serve it. The counts order nothing.
 #[derive(Debug, Default)]
 pub struct Load {
-    /// Calls with one request and one answer.
-    pub single_calls: AtomicU64,
     /// Memory of requests and answers.
     pub bytes: AtomicU64,
     /// The number of its last read from the disk among those of all connections; 0: it has had none.

@@ -1,4 +1,4 @@
-//! How vmemkv's processes and clients speak on a connection, in clear text or by TLS, and who may do what.
+//! How vmemkv's processes and clients speak on a connection ([`transport`]), in clear text or by TLS, and who may do what.
 //!
 //! Owns certificates, keys and tokens. Invariants: where TLS is set, nothing is answered, and nothing sent, in clear
 //! text; where tokens are set, nobody gets what its token is not good for; files that change are read again, so that
@@ -48,6 +48,7 @@ mod token;
 mod token_file;
 #[cfg(feature = "tokens")]
 mod tokens;
+pub mod transport;
 pub mod unwind;
 mod wire;
 

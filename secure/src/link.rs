@@ -7,20 +7,23 @@ mod heard;
 mod offer;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryFutureExt as _};
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 use tonic::codegen::http::header::USER_AGENT;
 use tonic::codegen::http::{HeaderValue, Request, Response, Uri};
 use tower::BoxError;
+use vmemkv_proto::limits::HTTP2_FRAME_BYTES;
 
 use self::heard::Heard;
 use self::offer::{Claim, Offer};
+use crate::transport::Calls;
 
 /// How a single connection is made.
 #[derive(Clone, Debug)]
@@ -29,8 +32,14 @@ pub struct LinkSettings {
     pub origin: Uri,
     /// What its calls say of who makes them.
     pub user_agent: HeaderValue,
-    /// Windows, frames and pings.
-    pub http2: Builder<TokioExecutor>,
+    /// What the server may send of an answer before it is read.
+    pub stream_window_bytes: u32,
+    /// The same of all answers.
+    pub connection_window_bytes: u32,
+    /// A server that is silent for so long is pinged.
+    pub keepalive: Duration,
+    /// How long it may take to answer that.
+    pub keepalive_timeout: Duration,
 }
 
 /// Why a call has failed of which no message was sent: it may be made again.
@@ -53,19 +62,29 @@ impl Link {
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         settings: LinkSettings,
     ) -> Result<Self, BoxError> {
-        let LinkSettings { origin, user_agent, http2 } = settings;
+        let calls = Calls::default();
         let (stream, first_word) = Heard::new(stream);
-        let (sender, mut queue) = http2.handshake(TokioIo::new(stream)).await?;
-        first_word.await?;
+        let (sender, mut queue) = Builder::new(calls.inbox())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(settings.keepalive)
+            .keep_alive_timeout(settings.keepalive_timeout)
+            .keep_alive_while_idle(true)
+            .max_frame_size(HTTP2_FRAME_BYTES)
+            .initial_stream_window_size(settings.stream_window_bytes)
+            .initial_connection_window_size(settings.connection_window_bytes)
+            .handshake(TokioIo::new(stream))
+            .await?;
         let sender = Arc::new(Mutex::new(sender));
         let of_queue = Arc::downgrade(&sender);
-        tokio::spawn(async move {
+        tokio::spawn(calls.beyond(async move {
             // Each call is told what has gone wrong.
             let _ = (&mut queue).await;
             let sender = of_queue.upgrade();
             let _no_call_comes = sender.as_ref().map(|sender| sender.lock());
             drop(queue);
-        });
+        }));
+        first_word.await?;
+        let LinkSettings { origin, user_agent, .. } = settings;
         Ok(Self { origin, user_agent, sender })
     }
 
@@ -103,8 +122,6 @@ impl std::fmt::Debug for Link {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
     use tokio::time::timeout;
 
@@ -116,8 +133,15 @@ mod tests {
 
     async fn over(stream: DuplexStream) -> Result<Link, BoxError> {
         let (origin, user_agent) = (Uri::from_static("http://far:1"), HeaderValue::from(0));
-        let http2 = Builder::new(TokioExecutor::new());
-        Link::over(stream, LinkSettings { origin, user_agent, http2 }).await
+        let settings = LinkSettings {
+            origin,
+            user_agent,
+            stream_window_bytes: 1 << 20,
+            connection_window_bytes: 1 << 20,
+            keepalive: 10 * HANGS,
+            keepalive_timeout: HANGS,
+        };
+        Link::over(stream, settings).await
     }
 
     async fn pair() -> (Link, DuplexStream) {
@@ -172,6 +196,17 @@ mod tests {
         drop(far);
         assert!(!sent.await.unwrap_err().is::<NotSent>());
         assert!(waiting.await.unwrap_err().is::<NotSent>());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_outlives_its_link() {
+        const STATUS_200: [u8; 10] = [0, 0, 1, 1, 5, 0, 0, 0, 1, 0x88];
+        let (link, mut far) = pair().await;
+        let call = link.call(Request::default());
+        drop(link);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        far.write_all(&STATUS_200).await.unwrap();
+        assert_eq!(call.await.unwrap().status(), 200);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -78,7 +78,7 @@ where
         let caller = request.extensions().get::<Caller>();
         let load = caller.map(|caller| Arc::clone(&caller.load)).unwrap_or_default();
         let path = request.uri().path();
-        let mut guard = CallGuard::begin(Arc::clone(&node), path, &load);
+        let mut guard = CallGuard::begin(Arc::clone(&node), path);
         match self.admit(path) {
             Ok(place) => guard.place = Some(place),
             Err(error) => {

@@ -21,7 +21,6 @@ mod error;
 mod gate;
 mod health;
 mod http;
-mod incoming;
 mod io_pool;
 mod latency;
 mod layers;
@@ -36,8 +35,6 @@ mod registration;
 mod server;
 mod service;
 mod shutdown;
-mod transport;
-mod turn;
 
 pub use config::{
     Compression, Config, DirectWrites, Durability, EngineConfig, LimitsConfig, ReadPolicy,

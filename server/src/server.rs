@@ -17,7 +17,8 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::server::HealthReporter;
 use tower::ServiceBuilder;
 use vmemkv_proto::FILE_DESCRIPTOR_SET;
-use vmemkv_secure::{Guard, HttpListener, Wire};
+use vmemkv_secure::transport::{self, PortSettings};
+use vmemkv_secure::{Door, Guard, HttpListener, Wire};
 use vmemkv_trace::{SetLogFilter, TraceLayer};
 
 use crate::clock::{BootClock, Clock};
@@ -26,7 +27,7 @@ use crate::error::{Error, Result};
 use crate::layers::CallLayer;
 use crate::node::Node;
 use crate::opening::{OnOpening, open_engine};
-use crate::{health, http, incoming, registration, service, shutdown, transport};
+use crate::{health, http, registration, service, shutdown};
 
 /// Longest message of services that ask for no token: their questions are short.
 const SMALL_MESSAGE_BYTES: usize = 4 << 10;
@@ -113,9 +114,10 @@ impl Server {
         let judge = wire.judge();
         let (reporter, health_service) = tonic_health::server::health_reporter();
         health::stop(&reporter).await;
-        let incoming = incoming::connections(
+        let incoming = transport::connections(
             grpc_listener,
             wire,
+            Door::Clients,
             kill.clone(),
             connection_lifetime(&node.config.limits),
         );
@@ -127,8 +129,8 @@ impl Server {
             .layer(judge)
             .layer(TraceLayer::new("vmemkv-server"))
             .service(methods);
-        let (limits, stopping) = (node.config.limits.clone(), node.stopping.clone());
-        let grpc = tokio::spawn(transport::serve(incoming, service, limits, stopping));
+        let (settings, stopping) = (port_settings(&node.config.limits), node.stopping.clone());
+        let grpc = tokio::spawn(transport::serve(incoming, service, settings, stopping));
         let http = tokio::spawn(serve_http(http_listener, Arc::clone(&node)));
         let tasks = vec![http];
         // Opening a directory may take long: probes and callers get answers meanwhile. From here on, whatever
@@ -254,6 +256,17 @@ fn connection_lifetime(limits: &LimitsConfig) -> Option<Duration> {
     let ends = limits.connection_age_ms > 0 && limits.connection_age_grace_ms > 0;
     let lifetime = limits.connection_age_ms.saturating_add(limits.connection_age_grace_ms);
     ends.then(|| Duration::from_millis(lifetime))
+}
+
+fn port_settings(limits: &LimitsConfig) -> PortSettings {
+    let age_ms = limits.connection_age_ms;
+    PortSettings {
+        stream_window_bytes: limits.stream_window_bytes,
+        connection_window_bytes: limits.connection_window_bytes,
+        max_concurrent_streams: limits.max_concurrent_streams,
+        keepalive: Duration::from_millis(limits.keepalive_ms),
+        connection_age: (age_ms > 0).then(|| Duration::from_millis(age_ms)),
+    }
 }
 
 /// Health and reflection, as far as they are wanted.

@@ -32,6 +32,8 @@ pub(crate) const FRAMES_IN_FLIGHT: usize = 8;
 
 /// How long results wait for others of their answer: whoever asked may not wait for all.
 const SLICE: Duration = Duration::from_millis(500);
+/// So many bytes of results wait for no others: they are encoded again while they are in the processor's cache.
+const PASSED_ON_BYTES: usize = 64 << 10;
 
 /// A frame that is answered in messages.
 struct Answers<K: FrameKind> {
@@ -60,6 +62,7 @@ impl<K: FrameKind> Answers<K> {
         while bytes < ANSWER_TARGET_BYTES {
             let next = match self.held.take().or_else(|| self.run.next_at_hand()) {
                 Some(result) => Some(result),
+                None if bytes >= PASSED_ON_BYTES => break,
                 None if !results.is_empty() && began.elapsed() >= SLICE => break,
                 None => self.run.next().await,
             };

@@ -26,7 +26,7 @@ impl Failure {
     pub(crate) fn of_status(status: &Status, write: bool) -> Self {
         let mut api = ApiError::from(status);
         if status.source().is_none() {
-            // Whoever cancels does not listen any more. To us the other side's transport says so when
+            // Whoever cancels does not listen any more. To us an older router's transport says so when
             // the time that we gave it is up, unless its service has been faster to say it.
             if api.kind == ErrorKind::Cancelled {
                 api.kind = ErrorKind::DeadlineExceeded;

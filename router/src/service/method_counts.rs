@@ -175,8 +175,10 @@ where
             let (held, holding) = buffers.begin(request);
             (request, counted.holding) = (held, Some(holding));
         }
-        let call = AssertUnwindSafe(self.inner.call(request)).catch_unwind();
+        // The layers begin their work at once, in the task of the connection.
+        let begun = std::panic::catch_unwind(AssertUnwindSafe(|| self.inner.call(request)));
         Box::pin(async move {
+            let call = async { AssertUnwindSafe(begun?).catch_unwind().await };
             let answer = call.await.unwrap_or_else(|_| {
                 tracing::error!(path, "a call has panicked");
                 Ok(Status::internal("an internal error; see the log").into_http())

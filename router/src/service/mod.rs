@@ -15,6 +15,7 @@ pub(crate) mod proxy;
 pub(crate) mod raft;
 pub(crate) mod router;
 pub(crate) mod status;
+pub(crate) mod time_left;
 
 use vmemkv_proto::{ApiError, ErrorKind};
 

@@ -15,7 +15,7 @@ use std::thread;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::turn;
+use vmemkv_secure::transport::turn;
 
 /// A queue in front of the runtime's threads for blocking work.
 #[derive(Clone, Default)]

@@ -14,7 +14,7 @@ use http::{HeaderMap, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
-use vmemkv_secure::{CallPlace, Holding, Load};
+use vmemkv_secure::{CallPlace, Holding};
 
 use crate::metrics::{MethodStats, Metrics};
 use crate::node::Node;
@@ -27,24 +27,18 @@ pub(crate) struct CallGuard {
     pub(super) place: Option<CallPlace>,
     /// Of a call for data: what it holds of the server's buffers.
     pub(super) holding: Option<Holding>,
-    /// Of a single call: where it counts.
-    connection: Option<Arc<Load>>,
     began: Instant,
     ended: bool,
 }
 
 impl CallGuard {
-    /// A call of the method at `path` begins on a connection.
-    pub(crate) fn begin(node: Arc<Node>, path: &str, connection: &Arc<Load>) -> Self {
+    /// A call of the method at `path` begins.
+    pub(crate) fn begin(node: Arc<Node>, path: &str) -> Self {
         let method = Arc::clone(node.metrics.method(path));
         Metrics::count(&method.calls);
         Metrics::count(&node.metrics.in_flight);
-        let connection = method.is_single.then(|| {
-            Metrics::count(&connection.single_calls);
-            Arc::clone(connection)
-        });
         let began = Instant::now();
-        Self { node, method, place: None, holding: None, connection, began, ended: false }
+        Self { node, method, place: None, holding: None, began, ended: false }
     }
 
     fn end(&mut self, headers: &HeaderMap) {
@@ -61,8 +55,7 @@ impl Drop for CallGuard {
     fn drop(&mut self) {
         let took = self.began.elapsed();
         self.method.time_us.fetch_add(took.as_micros() as u64, Ordering::Relaxed);
-        if let Some(connection) = &self.connection {
-            connection.single_calls.fetch_sub(1, Ordering::Relaxed);
+        if self.method.is_single {
             self.node.metrics.latency.count(took);
         }
         self.node.metrics.in_flight.fetch_sub(1, Ordering::Relaxed);

@@ -22,7 +22,7 @@ use vmemkv_trace::Timed;
 
 use super::STEP;
 use super::outlet::{Outlet, pass, spawn_for};
-use super::time_left::{late, time_left};
+use crate::service::time_left::{late, time_left};
 
 /// Scans of one stream under way at once.
 const SCANS_IN_FLIGHT: u32 = 16;

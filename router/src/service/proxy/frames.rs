@@ -22,8 +22,8 @@ use vmemkv_trace::Timed;
 use super::forbidden::Forbidden;
 use super::outlet::{Outlet, pass, room, send_last, spawn_for, unless_gone};
 use super::stop::{Stop, stopping};
-use super::time_left::{late, time_left};
 use super::{Answers, STEP};
+use crate::service::time_left::{late, time_left};
 
 /// Frames of one stream under way at once.
 const FRAMES_IN_FLIGHT: usize = 8;

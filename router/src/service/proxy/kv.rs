@@ -7,8 +7,8 @@ use vmemkv_proto::{key_order, v1};
 use vmemkv_secure::Holding;
 use vmemkv_trace::Timed;
 
-use super::time_left::time_left;
 use super::{Answers, CHECKSUM_STEP, Proxy, STEP, batch_scan, bounded, frames, outlet};
+use crate::service::time_left::time_left;
 
 #[tonic::async_trait]
 impl v1::kv_server::Kv for Proxy {

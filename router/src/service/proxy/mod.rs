@@ -17,7 +17,6 @@ mod kv;
 mod map_source;
 mod outlet;
 mod stop;
-mod time_left;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,8 +4,7 @@
 //! wakes a thread each time. That takes longer than most calls do.
 //!
 //! Invariants: a call is polled whenever it was woken; one that panics ends alone; neither calls nor connection starve the
-//! other; the work of one turn is bounded, since calls beyond [`MOST_CALLS`] get tasks of their own; all others are dropped
-//! with their connection.
+//! other; the work of one turn is bounded, since calls beyond [`MOST_CALLS`] get tasks of their own.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -20,7 +19,8 @@ use futures::task::AtomicWaker;
 use futures::{FutureExt as _, StreamExt as _};
 use hyper::rt::Executor;
 
-/// Most calls in the task of their connection. One that has more is worth several processors.
+/// Most calls in the task of their connection. One that has more is worth several processors. On the calling side the
+/// connection counts as one, and so does a request while it is being sent.
 const MOST_CALLS: usize = 32;
 /// So often in a turn a connection and its calls hand work to each other; then other tasks are next.
 const ROUNDS: usize = 4;
@@ -29,11 +29,11 @@ type Call = BoxFuture<'static, ()>;
 
 /// The calls that a connection has begun, and that nobody serves yet.
 #[derive(Default)]
-pub(super) struct Calls(Arc<Mutex<Vec<Call>>>);
+pub(crate) struct Calls(Arc<Mutex<Vec<Call>>>);
 
 /// Where a connection leaves its calls. Weak: each of them has a copy of this.
 #[derive(Clone)]
-pub(super) struct Inbox(Weak<Mutex<Vec<Call>>>);
+pub(crate) struct Inbox(Weak<Mutex<Vec<Call>>>);
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Inbox {
     fn execute(&self, call: F) {
@@ -47,14 +47,31 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Inbox {
 
 impl Calls {
     /// The executor for the connection.
-    pub(super) fn inbox(&self) -> Inbox {
+    pub(crate) fn inbox(&self) -> Inbox {
         Inbox(Arc::downgrade(&self.0))
     }
 
-    /// Serves `connection` and its calls.
-    pub(super) async fn beside<T>(self, connection: impl Future<Output = T>) -> T {
-        let mut connection = pin!(connection);
+    /// Serves `connection` and its calls, which end with it.
+    #[cfg(feature = "serve")]
+    pub(crate) async fn beside<T>(self, connection: impl Future<Output = T>) -> T {
+        self.serve_until(connection, &mut FuturesUnordered::new()).await
+    }
+
+    /// The same for the calling side, where `queue` only begins calls: they go on behind its end, and so does the
+    /// connection, which is one of them.
+    pub(crate) async fn beyond(self, queue: impl Future<Output = ()>) {
         let mut under_way = FuturesUnordered::new();
+        self.serve_until(queue, &mut under_way).await;
+        under_way.extend(self.begun().drain(..));
+        while under_way.next().await.is_some() {}
+    }
+
+    async fn serve_until<T>(
+        &self,
+        connection: impl Future<Output = T>,
+        under_way: &mut FuturesUnordered<Call>,
+    ) -> T {
+        let mut connection = pin!(connection);
         let alarm = Arc::new(Alarm::default());
         let waker = Waker::from(Arc::clone(&alarm));
         let mut calls_are_first = false;
@@ -66,7 +83,7 @@ impl Calls {
             for round in 0..ROUNDS {
                 alarm.begin_round();
                 if calls_are_first && round == 0 {
-                    serve(&mut under_way, cx);
+                    serve(under_way, cx);
                 }
                 if let Poll::Ready(ended) = connection.as_mut().poll(cx) {
                     return Poll::Ready(ended);
@@ -78,7 +95,7 @@ impl Calls {
                         tokio::spawn(call);
                     }
                 }
-                serve(&mut under_way, cx);
+                serve(under_way, cx);
                 if alarm.falls_asleep() {
                     return Poll::Pending;
                 }

@@ -1,9 +1,7 @@
-//! HTTP/2 on the accepted connections: one task for each, with [its calls](calls).
+//! HTTP/2 on the accepted connections: one task for each, with [its calls](super::calls).
 //!
 //! Invariants: once the server stops, the port is closed and every connection is asked to end, as one is that has reached its
-//! age; calls under way go on. What does not end is [cut](crate::incoming).
-
-mod calls;
+//! age; calls under way go on. What does not end is [cut](super::incoming).
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -14,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
-use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
@@ -22,24 +19,39 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
 use tonic::transport::server::Connected as _;
 use tower::{BoxError, Service};
 use vmemkv_proto::limits::HTTP2_FRAME_BYTES;
 
-use self::calls::{Calls, Inbox};
-use crate::config::LimitsConfig;
-use crate::incoming::Connection;
+use super::calls::{Calls, Inbox};
+use super::incoming::Accepted;
 
 /// How long a peer may take to answer an HTTP/2 ping.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How a port speaks HTTP/2.
+#[derive(Clone, Copy, Debug)]
+pub struct PortSettings {
+    /// What a caller may send on a stream before it is read.
+    pub stream_window_bytes: u32,
+    /// The same of all streams of a connection.
+    pub connection_window_bytes: u32,
+    /// Streams that a connection may have open.
+    pub max_concurrent_streams: u32,
+    /// A connection that is silent for so long is pinged.
+    pub keepalive: Duration,
+    /// After so long a connection takes no new calls; none: it does for ever.
+    pub connection_age: Option<Duration>,
+}
+
 /// Serves until `stopping` is cancelled and all connections have ended. Dropped, it ends them at once.
 ///
 /// `service` is not asked whether it is ready: it refuses the calls that are too many.
-pub(crate) async fn serve<S, B>(
-    incoming: impl Stream<Item = io::Result<Connection>>,
+pub async fn serve<S, B>(
+    incoming: impl Stream<Item = io::Result<Accepted>>,
     service: S,
-    limits: LimitsConfig,
+    settings: PortSettings,
     stopping: CancellationToken,
 ) where
     S: Service<Request<Body>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
@@ -56,8 +68,8 @@ pub(crate) async fn serve<S, B>(
             Some(accepted) = incoming.next() => match accepted {
                 Ok(connection) => {
                     // A token of its own: waiting on it takes no lock that other connections share.
-                    let (limits, stopping) = (limits.clone(), stopping.child_token());
-                    connections.spawn(serve_one(connection, service.clone(), limits, stopping));
+                    let stopping = stopping.child_token();
+                    connections.spawn(serve_one(connection, service.clone(), settings, stopping));
                 }
                 Err(error) => tracing::debug!(%error, "a connection was not accepted"),
             },
@@ -68,9 +80,9 @@ pub(crate) async fn serve<S, B>(
 }
 
 async fn serve_one<S, B>(
-    connection: Connection,
+    connection: Accepted,
     service: S,
-    limits: LimitsConfig,
+    settings: PortSettings,
     stopping: CancellationToken,
 ) where
     S: Service<Request<Body>, Response = Response<B>, Error = Infallible> + Send + 'static,
@@ -78,17 +90,18 @@ async fn serve_one<S, B>(
     B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
 {
     let (caller, service) = (connection.connect_info(), RefCell::new(service));
+    let unanswered = connection.unanswered.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller.clone());
-        service.borrow_mut().call(request.map(Body::new))
+        unanswered.until(service.borrow_mut().call(request.map(Body::new)))
     });
     let calls = Calls::default();
-    let http2 = settings(&limits, calls.inbox());
+    let http2 = builder(&settings, calls.inbox());
     let mut served = pin!(http2.serve_connection(TokioIo::new(connection), service));
     let aged = async {
-        match limits.connection_age_ms {
-            0 => pending().await,
-            age_ms => tokio::time::sleep(Duration::from_millis(age_ms)).await,
+        match settings.connection_age {
+            None => pending().await,
+            Some(age) => tokio::time::sleep(age).await,
         }
     };
     let until_ended = async {
@@ -105,18 +118,18 @@ async fn serve_one<S, B>(
     }
 }
 
-fn settings(limits: &LimitsConfig, inbox: Inbox) -> Builder<Inbox> {
+fn builder(settings: &PortSettings, inbox: Inbox) -> Builder<Inbox> {
     let mut http2 = Builder::new(inbox);
     http2
         .timer(TokioTimer::new())
         .auto_date_header(false)
         .max_frame_size(HTTP2_FRAME_BYTES)
-        .initial_stream_window_size(limits.stream_window_bytes)
-        .initial_connection_window_size(limits.connection_window_bytes)
-        .max_concurrent_streams(limits.max_concurrent_streams)
+        .initial_stream_window_size(settings.stream_window_bytes)
+        .initial_connection_window_size(settings.connection_window_bytes)
+        .max_concurrent_streams(settings.max_concurrent_streams)
         // They would add up over the life of a connection, which may be months.
         .max_local_error_reset_streams(None)
-        .keep_alive_interval(Duration::from_millis(limits.keepalive_ms))
+        .keep_alive_interval(settings.keepalive)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     http2
 }

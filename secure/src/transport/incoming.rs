@@ -3,12 +3,8 @@
 //! Invariants: `TCP_NODELAY` is set; once the kill token is cancelled, or its time is up, a connection fails at the
 //! next moment it is looked at, and it is looked at then.
 
-mod outbox;
-
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -17,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpIncoming};
-use vmemkv_secure::{Caller, Door, Load, Wire};
 
-use self::outbox::Outbox;
+use super::outbox::{Outbox, Unanswered};
+use crate::{Caller, Connection, Door, Wire};
 
 /// How often an idle TCP connection is probed by the kernel.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
@@ -27,16 +23,14 @@ const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 /// How long to wait after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// HTTP/2 sends a value below this size in one write with its status.
-const SMALL_WRITE_BYTES: usize = 1 << 10;
-
 /// The connections of `listener`; each ends when `kill` is cancelled or after `lifetime`.
-pub(crate) fn connections(
+pub fn connections(
     listener: TcpListener,
     wire: Wire,
+    door: Door,
     kill: CancellationToken,
     lifetime: Option<Duration>,
-) -> impl Stream<Item = io::Result<Connection>> {
+) -> impl Stream<Item = io::Result<Accepted>> {
     TcpIncoming::from(listener)
         .with_nodelay(Some(true))
         .with_keepalive(Some(TCP_KEEPALIVE))
@@ -48,29 +42,25 @@ pub(crate) fn connections(
             stream
         })
         .map(move |stream| {
-            stream
-                .map(|stream| Connection::new(wire.accept(Door::Clients, stream), &kill, lifetime))
+            stream.map(|stream| Accepted::new(wire.accept(door, stream), &kill, lifetime))
         })
 }
 
 /// A connection that can be cut from outside.
-pub(crate) struct Connection {
-    outbox: Outbox<vmemkv_secure::Connection>,
+pub struct Accepted {
+    outbox: Outbox<Connection>,
     killed: Pin<Box<WaitForCancellationFutureOwned>>,
     expired: Option<Pin<Box<tokio::time::Sleep>>>,
     is_cut: bool,
-    load: Arc<Load>,
+    pub(super) unanswered: Unanswered,
 }
 
-impl Connection {
-    fn new(
-        stream: vmemkv_secure::Connection,
-        kill: &CancellationToken,
-        lifetime: Option<Duration>,
-    ) -> Self {
+impl Accepted {
+    fn new(stream: Connection, kill: &CancellationToken, lifetime: Option<Duration>) -> Self {
+        let unanswered = Unanswered::default();
         Self {
-            load: stream.connect_info().load,
-            outbox: Outbox::new(stream),
+            outbox: Outbox::new(stream, unanswered.clone()),
+            unanswered,
             // A token of its own: waiting on it takes no lock that other connections share.
             killed: Box::pin(kill.child_token().cancelled_owned()),
             expired: lifetime.map(|lifetime| Box::pin(tokio::time::sleep(lifetime))),
@@ -86,12 +76,6 @@ impl Connection {
         self.is_cut
     }
 
-    /// Whether another write is likely to follow one of so many bytes: the status behind a value, or the answers of other
-    /// calls. Those of one group commit are ready together. A lone small answer waits for nobody.
-    fn expects_more(&self, bytes: usize) -> bool {
-        bytes >= SMALL_WRITE_BYTES || self.load.single_calls.load(Ordering::Relaxed) > 0
-    }
-
     /// What an operation says: pending ones are given up when the connection is cut.
     fn outcome<T>(
         &mut self,
@@ -105,7 +89,7 @@ impl Connection {
     }
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for Accepted {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -114,12 +98,12 @@ impl AsyncRead for Connection {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
-        let outcome = self.outbox.poll_read(cx, buf);
+        let outcome = Pin::new(&mut self.outbox).poll_read(cx, buf);
         self.outcome(cx, outcome)
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for Accepted {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -136,8 +120,7 @@ impl AsyncWrite for Connection {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
-        let expects_more = self.expects_more(bufs.iter().map(|buf| buf.len()).sum());
-        let outcome = self.outbox.poll_write(cx, bufs, expects_more);
+        let outcome = Pin::new(&mut self.outbox).poll_write_vectored(cx, bufs);
         self.outcome(cx, outcome)
     }
 
@@ -149,7 +132,7 @@ impl AsyncWrite for Connection {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
-        let outcome = self.outbox.poll_flush(cx);
+        let outcome = Pin::new(&mut self.outbox).poll_flush(cx);
         self.outcome(cx, outcome)
     }
 
@@ -157,12 +140,12 @@ impl AsyncWrite for Connection {
         if self.is_cut {
             return Poll::Ready(Err(cut()));
         }
-        let outcome = self.outbox.poll_shutdown(cx);
+        let outcome = Pin::new(&mut self.outbox).poll_shutdown(cx);
         self.outcome(cx, outcome)
     }
 }
 
-impl Connected for Connection {
+impl Connected for Accepted {
     type ConnectInfo = Caller;
 
     fn connect_info(&self) -> Caller {
@@ -181,11 +164,12 @@ mod tests {
 
     use super::*;
 
-    async fn pair(kill: &CancellationToken, lifetime: Option<Duration>) -> (Connection, TcpStream) {
+    async fn pair(kill: &CancellationToken, lifetime: Option<Duration>) -> (Accepted, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let client = TcpStream::connect(address).await.unwrap();
-        let mut incoming = Box::pin(connections(listener, Wire::default(), kill.clone(), lifetime));
+        let mut incoming =
+            Box::pin(connections(listener, Wire::default(), Door::Clients, kill.clone(), lifetime));
         (incoming.next().await.unwrap().unwrap(), client)
     }
 
@@ -198,15 +182,6 @@ mod tests {
         kill.cancel();
         let error = reader.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
-    }
-
-    #[tokio::test]
-    async fn only_a_lone_small_answer_waits_for_nobody() {
-        let (connection, _client) = pair(&CancellationToken::new(), None).await;
-        let waits = || [1, SMALL_WRITE_BYTES].map(|bytes| connection.expects_more(bytes));
-        assert_eq!(waits(), [false, true]);
-        connection.load.single_calls.store(1, Ordering::Relaxed);
-        assert_eq!(waits(), [true, true]);
     }
 
     #[tokio::test]
