@@ -15,6 +15,7 @@ mod methods;
 pub mod peer;
 pub mod readiness;
 pub mod status;
+pub mod timeout;
 
 pub use backoff::Backoff;
 pub use methods::method_paths;

@@ -17,7 +17,8 @@ use http::{Request, Response};
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
-use vmemkv_proto::{ApiError, ErrorKind};
+use vmemkv_proto::ApiError;
+use vmemkv_proto::timeout::deadline_exceeded;
 use vmemkv_secure::{CallPlace, CallPlaces, Caller};
 
 pub(crate) use deadline::Deadline;
@@ -125,9 +126,4 @@ impl<S> CallService<S> {
         }
         places.take(path).inspect_err(|_| Metrics::count(&node.metrics.shed))
     }
-}
-
-/// What a caller hears, if it still listens, once its deadline has passed.
-pub(crate) fn deadline_exceeded() -> ApiError {
-    ApiError::new(ErrorKind::DeadlineExceeded, "the deadline of the call has passed")
 }

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use tokio::sync::mpsc::Sender;
 use tonic::{Request, Status};
 use vmemkv_proto::ApiError;
+use vmemkv_proto::timeout::deadline_exceeded;
 use vmemkv_secure::{Access, Holding};
 
 use crate::io_pool;
-use crate::layers::{Deadline, deadline_exceeded};
+use crate::layers::Deadline;
 use crate::metrics::Metrics;
 use crate::node::Node;
 

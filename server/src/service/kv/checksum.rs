@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use vmemkv_proto::convert::KeyRange;
+use vmemkv_proto::timeout::deadline_exceeded;
 use vmemkv_proto::{ApiError, v1};
 
 use super::caller::Caller;
 use super::scan;
 use crate::engine_error::{self, Effect};
 use crate::io_pool::{CancelOnDrop, Class};
-use crate::layers::deadline_exceeded;
 use crate::metrics::Metrics;
 
 /// The sum over the entries of a range.
