@@ -1,21 +1,38 @@
-//! Panics of the tasks that feed streams.
+//! Panics of calls, and of the tasks that feed streams.
 //!
-//! Invariant: such a stream ends with INTERNAL, behind what it has got so far. Left alone it would end as if it were whole:
+//! Invariant: such a call or stream ends with INTERNAL, behind what it has got so far. Left alone a stream would end as if it were whole:
 //! a channel closes in the same way whether its sender is done or has panicked.
 
-use std::panic::AssertUnwindSafe;
+use std::any::Any;
+use std::future::ready;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tonic::body::Body;
+use tonic::codegen::http::Response;
+use tower::Service;
 use vmemkv_proto::ApiError;
 
 /// What `work` gives, or INTERNAL if it panics.
 // Combinators, here and below: an `async fn` keeps its argument twice, and there is such work for each frame.
 pub fn caught<T>(work: impl Future<Output = T>) -> impl Future<Output = Result<T, ApiError>> {
-    AssertUnwindSafe(work).catch_unwind().map_err(|_| {
-        tracing::error!("a task has panicked");
-        ApiError::internal("the call failed; the log of the process that served it says more")
-    })
+    AssertUnwindSafe(work).catch_unwind().map_err(panicked)
+}
+
+/// The answer of `service`, or INTERNAL if it panics. That may be before there is a future: layers begin their work at once,
+/// in the task of the connection, which would end with all its other calls.
+pub fn caught_call<S: Service<R, Response = Response<Body>>, R>(
+    service: &mut S,
+    request: R,
+) -> impl Future<Output = Result<Response<Body>, S::Error>> + use<S, R> {
+    let begun = catch_unwind(AssertUnwindSafe(|| service.call(request))).map_err(panicked);
+    ready(begun).and_then(caught).unwrap_or_else(|error| Ok(error.to_status().into_http()))
+}
+
+fn panicked(_: Box<dyn Any + Send>) -> ApiError {
+    tracing::error!("a call has panicked");
+    ApiError::internal("the call failed; the log of the process that served it says more")
 }
 
 /// Does `work`, which feeds `out`.
@@ -80,11 +97,27 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn a_call_is_answered_whether_it_panics_at_once_or_later() {
+        let mut service = tower::service_fn(|panics: &'static str| {
+            assert_ne!(panics, "at once");
+            async move {
+                assert_ne!(panics, "later");
+                Ok::<_, ()>(Status::ok("").into_http())
+            }
+        });
+        let cases = [("at once", Code::Internal), ("later", Code::Internal), ("never", Code::Ok)];
+        for (panics, wanted) in cases {
+            let answer = caught_call(&mut service, panics).await.unwrap();
+            assert_eq!(Status::from_header_map(answer.headers()).unwrap().code(), wanted);
+        }
+    }
+
     #[test]
     fn work_is_kept_once() {
         let (out, _) = channel::<Result<u8, Status>>(1);
         let large = [0_u8; 4096];
-        let fed = feed(std::future::ready(large).map(drop), out);
+        let fed = feed(ready(large).map(drop), out);
         assert!(size_of_val(&fed) < 2 * large.len());
     }
 

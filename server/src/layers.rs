@@ -7,18 +7,16 @@
 mod body;
 mod deadline;
 
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::FutureExt as _;
 use http::{Request, Response};
-use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 use vmemkv_proto::ApiError;
 use vmemkv_proto::timeout::deadline_exceeded;
+use vmemkv_secure::unwind::caught_call;
 use vmemkv_secure::{CallPlace, CallPlaces, Caller};
 
 pub(crate) use deadline::Deadline;
@@ -62,7 +60,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 impl<S> Service<Request<Body>> for CallService<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>>,
+    S: Service<Request<Body>, Response = Response<Body>> + 'static,
     S::Future: Send + 'static,
     S::Error: Send + 'static,
 {
@@ -94,23 +92,14 @@ where
         }
         let deadline = Deadline::of(request.headers());
         request.extensions_mut().insert(deadline);
-        let call = AssertUnwindSafe(self.inner.call(request)).catch_unwind();
+        let call = caught_call(&mut self.inner, request);
         Box::pin(async move {
-            let ended = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                ended = call => ended,
+                response = call => response?,
                 () = deadline.passed() => {
                     Metrics::count(&node.metrics.stopped_by_deadline);
-                    let response = deadline_exceeded().to_status().into_http::<Body>();
-                    return Ok(CountedBody::wrap(response, guard));
-                }
-            };
-            let response = match ended {
-                Ok(response) => response?,
-                Err(_) => {
-                    tracing::error!("a call panicked");
-                    Status::from(ApiError::internal("the call failed; the server's log says more"))
-                        .into_http::<Body>()
+                    deadline_exceeded().to_status().into_http()
                 }
             };
             Ok(CountedBody::wrap(response, guard))

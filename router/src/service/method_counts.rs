@@ -5,18 +5,16 @@
 //! call that panics is answered with INTERNAL, and its connection lives on.
 
 use std::fmt::Write as _;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 use vmemkv_proto::{method_paths, v1};
+use vmemkv_secure::unwind::caught_call;
 use vmemkv_secure::{Buffers, CallPlaces, Caller, Pace};
 use vmemkv_trace::CallLog;
 
@@ -147,7 +145,7 @@ pub(crate) struct Counted<S> {
 
 impl<S> Service<Request<Body>> for Counted<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>>,
+    S: Service<Request<Body>, Response = Response<Body>> + 'static,
     S::Future: Send + 'static,
     S::Error: Send + 'static,
 {
@@ -161,9 +159,9 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let CountLayer { counts, places, buffers } = &self.layer;
-        let path = request.uri().path().to_owned();
-        let mut counted = CountedCall::begin(Arc::clone(counts.of(&path)));
-        match places.take(&path) {
+        let path = request.uri().path();
+        let mut counted = CountedCall::begin(Arc::clone(counts.of(path)));
+        match places.take(path) {
             Ok(place) => counted.place = Some(place),
             Err(error) => {
                 counts.shed.fetch_add(1, Ordering::Relaxed);
@@ -175,15 +173,9 @@ where
             let (held, holding) = buffers.begin(request);
             (request, counted.holding) = (held, Some(holding));
         }
-        // The layers begin their work at once, in the task of the connection.
-        let begun = std::panic::catch_unwind(AssertUnwindSafe(|| self.inner.call(request)));
+        let call = caught_call(&mut self.inner, request);
         Box::pin(async move {
-            let call = async { AssertUnwindSafe(begun?).catch_unwind().await };
-            let answer = call.await.unwrap_or_else(|_| {
-                tracing::error!(path, "a call has panicked");
-                Ok(Status::internal("an internal error; see the log").into_http())
-            });
-            match answer {
+            match call.await {
                 Ok(response) => Ok(counted.answer(response)),
                 Err(error) => {
                     counted.fail();
@@ -202,7 +194,7 @@ mod tests {
 
     use bytes::Bytes;
     use http_body::{Body as HttpBody, Frame};
-    use tonic::Code;
+    use tonic::{Code, Status};
     use tower::{ServiceExt as _, service_fn};
 
     use super::*;
