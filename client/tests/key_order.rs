@@ -104,6 +104,18 @@ async fn a_write_in_doubt_stays_so_when_its_frame_goes_on_without_names() {
     assert!(results[1].as_ref().unwrap_err().is_unknown());
 }
 
+#[tokio::test]
+async fn a_write_in_doubt_that_cannot_be_sent_again_stops_its_key() {
+    let fake = Fake::start_named(1).await;
+    fake.fault("batch_put", Fault::ForgetThenLose);
+    // The last one waits behind the condition.
+    let puts =
+        [Operation::put("a", "1"), Operation::put_if_absent("b", "1"), Operation::put("b", "2")];
+    let results = connect(&fake).await.batch_put(puts).await;
+    assert_eq!(fake.state.lock().applied, ["b", "a"]);
+    assert_eq!([1, 2].map(|at| results[at].as_ref().unwrap_err().is_unknown()), [true, false]);
+}
+
 const KEYS: [&str; 4] = ["a", "b", "x", "y"];
 const WRITES: usize = 24;
 
@@ -125,6 +137,7 @@ async fn check_schedule(fake: &Fake, client: &Client, has_ids: bool, seed: u64) 
     let mut random = SmallRng::seed_from_u64(seed);
     let is_mild = random.random_bool(0.5);
     fake.state.lock().faults.clear();
+    fake.state.lock().put_chunk = [1, 3, WRITES][random.random_range(0..3)];
     fake.state.lock().move_shard(b"x", random.random_range(1..=2));
     (0..4).for_each(|_| fake.fault("batch_put", any_fault(&mut random, is_mild)));
     let put = |number: usize| {

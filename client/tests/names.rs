@@ -97,6 +97,39 @@ async fn what_is_in_doubt_keeps_its_name_beside_a_forgotten_session() {
 }
 
 #[tokio::test]
+async fn a_batch_gets_over_the_refusal_of_its_names_in_every_answer() {
+    for (nodes, knows_request_ids) in [(1, true), (3, true), (3, false)] {
+        let (fake, client) = named(nodes).await;
+        fake.cut(&["1", "2"]);
+        let puts = || (0..9).map(|n| Operation::put(format!("{}", n % 3), format!("{n}")));
+        // It learns the owners, and that they keep the order of a key.
+        assert!(client.batch_put(puts()).await.iter().all(Result::is_ok));
+        {
+            let mut state = fake.state.lock();
+            (state.knows_request_ids, state.forgotten) = (knows_request_ids, u64::MAX);
+            state.put_chunk = 2;
+            state.applied.clear();
+        }
+        let results = client.batch_put(puts()).await;
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
+        let state = fake.state.lock();
+        assert_eq!(state.applied.len(), 9, "once each");
+        assert_eq!(state.data.values().collect::<Vec<_>>(), ["6", "7", "8"]);
+    }
+}
+
+#[tokio::test]
+async fn a_write_without_a_name_is_not_sent_again_when_it_is_aborted() {
+    let (fake, client) = named(1).await;
+    for _ in 0..2 {
+        fake.fault("batch_put", Fault::FailAll(ApiError::new(ErrorKind::Aborted, "forgotten")));
+    }
+    let results = client.batch_put([Operation::put("k", "1")]).await;
+    assert!(results[0].as_ref().unwrap_err().is_unknown());
+    assert_eq!(fake.calls("batch_put"), 2);
+}
+
+#[tokio::test]
 async fn m10_nothing_is_retried_for_another_generation_of_the_data() {
     let (fake, client) = named(1).await;
     client.put("k", "0").await.unwrap();

@@ -12,7 +12,27 @@ use super::kv::hint_for;
 use super::{FakeKv, Fate, Fault};
 
 impl FakeKv {
-    pub(super) fn put_frame(
+    /// Does a frame; its answers, message by message.
+    pub(super) fn put_answers(
+        &self,
+        frame: v1::BatchPutRequest,
+        fault: Option<&Fault>,
+    ) -> Result<Vec<Result<v1::BatchPutResponse, Status>>, Status> {
+        let (mut rest, mut answers) = (self.put_frame(frame, fault)?, Vec::new());
+        let chunk = self.state.lock().put_chunk;
+        while rest.results.len() > chunk {
+            let results = rest.results.drain(..chunk).collect();
+            answers.push(Ok(v1::BatchPutResponse { results, done: false, ..rest }));
+            rest.first += chunk as u64;
+        }
+        answers.push(match fault {
+            Some(Fault::ApplyThen(status) | Fault::Each(_, Some(status))) => Err(status.clone()),
+            _ => Ok(rest),
+        });
+        Ok(answers)
+    }
+
+    fn put_frame(
         &self,
         frame: v1::BatchPutRequest,
         fault: Option<&Fault>,

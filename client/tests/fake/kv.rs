@@ -240,14 +240,9 @@ impl v1::kv_server::Kv for FakeKv {
     ) -> Result<Response<Self::BatchPutStream>, Status> {
         let fault = self.enter("batch_put", &request).await?;
         let server = self.clone();
-        let answers = request.into_inner().map(move |frame| {
-            let answer = server.put_frame(frame?, fault.as_ref())?;
-            match &fault {
-                Some(Fault::ApplyThen(status) | Fault::Each(_, Some(status))) => {
-                    Err(status.clone())
-                }
-                _ => Ok(answer),
-            }
+        let answers = request.into_inner().flat_map(move |frame| {
+            let answers = frame.and_then(|frame| server.put_answers(frame, fault.as_ref()));
+            futures::stream::iter(answers.unwrap_or_else(|status| vec![Err(status)]))
         });
         let keeps_key_order = self.state.lock().keeps_key_order;
         let respond = if keeps_key_order { key_order::announce } else { Response::new };

@@ -30,7 +30,7 @@ pub enum Fault {
     /// Of the next frame of writes: the first one's session is forgotten, the others are applied and
     /// their answers lost.
     ForgetThenLose,
-    /// What becomes of the first writes of the next frame; with a status, its whole answer is lost.
+    /// What becomes of the first writes of the next frame; with a status, its last answer is lost.
     Each(Vec<Fate>, Option<Status>),
 }
 
@@ -69,6 +69,8 @@ pub struct State {
     pub mute: bool,
     /// Entries per answer of a scan.
     pub chunk: usize,
+    /// Results per answer to a frame of writes.
+    pub put_chunk: usize,
     /// Request ids are honoured; it says so.
     pub knows_request_ids: bool,
     pub says_request_ids: bool,
@@ -113,6 +115,7 @@ impl Default for State {
             answers: 0,
             mute: false,
             chunk: 3,
+            put_chunk: usize::MAX,
             knows_request_ids: false,
             says_request_ids: false,
             forgotten: 0,

@@ -27,6 +27,8 @@ pub(crate) struct Part<K: FrameKind> {
     /// Results that have come and were not taken.
     ready: VecDeque<Ready<K>>,
     source: Source<K>,
+    /// It was sent with names, which its frame may have given up since.
+    pub(super) was_named: bool,
 }
 
 /// A result that has come.
@@ -64,7 +66,8 @@ impl<K: FrameKind> Part<K> {
             Self::open(plan, connection, &members, frame, extra, total).await
         };
         let source = opened.await.unwrap_or_else(Source::Failed);
-        (Self { waiting: members.into(), ready: VecDeque::new(), source }, left_out)
+        let was_named = K::is_named(extra);
+        (Self { waiting: members.into(), ready: VecDeque::new(), source, was_named }, left_out)
     }
 
     async fn open(

@@ -11,10 +11,11 @@ use super::part::Ready;
 use crate::dispatch::failure::Failure;
 use crate::error::Error;
 
-/// What may be sent again.
+/// What of one part may be sent again.
 pub(super) struct Rules<'a> {
-    /// The names are this client's.
+    /// The part was sent under names of this client.
     pub(super) own: bool,
+    /// Its next attempt would have names.
     pub(super) named: bool,
     pub(super) unsure: &'a HashMap<usize, (Error, u64)>,
 }

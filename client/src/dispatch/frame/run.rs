@@ -12,7 +12,7 @@ use vmemkv_proto::ErrorKind;
 
 use super::kind::FrameKind;
 use super::order::KeyOrder;
-use super::part::{Member, Part, Ready, by_owner};
+use super::part::{Member, Part, by_owner};
 use super::rules::Rules;
 use crate::deadline::Deadline;
 use crate::dispatch::core::Core;
@@ -46,6 +46,8 @@ pub(crate) struct FrameRun<K: FrameKind> {
     order: KeyOrder,
     /// Names of the writes, if they are this client's.
     ticket: Option<Ticket>,
+    /// The caller has given none, so the frame may go on without.
+    own: bool,
     /// The writes have names: they are applied once, however often they are sent.
     named: bool,
     /// Operations of which an attempt may have been applied, and for which generation of the data.
@@ -86,6 +88,7 @@ impl<K: FrameKind> FrameRun<K> {
             unsent,
             order: KeyOrder::default(),
             ticket,
+            own,
             named,
             unsure: HashMap::new(),
         };
@@ -241,7 +244,7 @@ impl<K: FrameKind> FrameRun<K> {
             let (failure, route, came) = match filled {
                 Ok(()) => {
                     let again = self.parts[owner].peek().and_then(|ready| {
-                        let failure = self.refusal(ready)?;
+                        let failure = self.rules(owner).refusal(ready)?;
                         Some((failure, Arc::clone(&ready.route)))
                     });
                     let Some((failure, route)) = again else {
@@ -257,7 +260,7 @@ impl<K: FrameKind> FrameRun<K> {
                 }
             };
             let key = K::key(&self.ops[index]).clone();
-            if self.rules().lacks_names(index, &failure, came) {
+            if self.rules(owner).lacks_names(index, &failure, came) {
                 // What may have been applied under its name is not sent without it.
                 if came {
                     self.doubt(owner, came, &failure);
@@ -293,23 +296,19 @@ impl<K: FrameKind> FrameRun<K> {
         }
     }
 
-    /// The failure of an operation that may be sent again.
-    fn refusal(&self, ready: &Ready<K>) -> Option<Failure> {
-        self.rules().refusal::<K>(ready)
-    }
-
     /// Takes out what is to be sent again.
     fn take(&mut self, owner: usize, came: bool) -> Vec<usize> {
         if !came {
             return self.parts[owner].take_waiting();
         }
-        let Self { parts, ticket, named, unsure, .. } = self;
-        let rules = Rules { own: ticket.is_some(), named: *named, unsure };
-        parts[owner].take_ready(|ready| rules.refusal(ready).is_some())
+        let Rules { own, named, .. } = self.rules(owner);
+        let rules = Rules { own, named, unsure: &self.unsure };
+        self.parts[owner].take_ready(|ready| rules.refusal(ready).is_some())
     }
 
-    fn rules(&self) -> Rules<'_> {
-        Rules { own: self.ticket.is_some(), named: self.named, unsure: &self.unsure }
+    fn rules(&self, owner: usize) -> Rules<'_> {
+        let own = self.own && self.parts[owner].was_named;
+        Rules { own, named: self.named, unsure: &self.unsure }
     }
 
     /// Goes on without names.
@@ -328,13 +327,13 @@ impl<K: FrameKind> FrameRun<K> {
 
     /// Remembers what a failure leaves in doubt, of all that is about to be sent again.
     fn doubt(&mut self, owner: usize, came: bool, failure: &Failure) {
-        let part = &self.parts[owner];
+        let (part, rules) = (&self.parts[owner], self.rules(owner));
         let mut doubts: Vec<(usize, Arc<Route>, Error)> = Vec::new();
         if came {
             for ready in part.ready() {
-                if let Some(failure) = self.refusal(ready)
+                if let Some(failure) = rules.refusal(ready)
                     && failure.error().is_unknown()
-                    && !self.rules().lacks_names(ready.index, &failure, true)
+                    && !rules.lacks_names(ready.index, &failure, true)
                 {
                     let error = failure.into_error();
                     doubts.push((ready.index, Arc::clone(&ready.route), error));
