@@ -222,6 +222,16 @@ async fn ff01_large_answers_come_in_small_messages() {
 }
 
 #[tokio::test]
+async fn large_results_are_passed_on_without_waiting_for_more() {
+    let mut set = set().await;
+    set.client.put("large", vec![3; 16 << 10]).await.unwrap();
+    let frame = v1::BatchGetRequest { id: 1, keys: vec!["large".into(); 12], routes: Vec::new() };
+    let answers = set.kv.batch_get(iter([frame])).await.unwrap().into_inner();
+    let sizes: Vec<_> = answers.map(|answer| answer.unwrap().results.len()).collect().await;
+    assert_eq!(sizes, [5, 5, 2], "as the server has sent them");
+}
+
+#[tokio::test]
 async fn writes_keep_their_order_per_key() {
     let mut set = set().await;
     let put = |n: u64| v1::BatchOperation {
