@@ -2,7 +2,7 @@
 //!
 //! Invariants: `Outcome::NotApplied` is only said if surely nothing has been changed; everything
 //! else, a broken connection above all, is `Outcome::Unknown`. What a server said (code, text, retry
-//! hint, routing) is kept whatever happens on the way.
+//! hint, routing) is kept on the way, unless it would make an unknown outcome look like a refusal.
 
 use std::fmt;
 use std::time::Duration;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tonic::Status;
 use vmemkv_client::{ApiError, Client, ErrorKind, Operation};
+use vmemkv_proto::v1::RoutingError;
 
 use crate::fake::{Fake, Fault};
 
@@ -114,6 +115,20 @@ async fn refusals_are_retried_and_unknown_outcomes_are_not() {
     fake.fault("batch_get", Fault::ApplyThen(Status::unavailable("gone")));
     fake.fault("batch_get", Fault::Refuse(Status::unavailable("gone")));
     assert_eq!(client.batch_get(["a1"]).await[0].as_ref().unwrap().as_deref(), Some(&b"y"[..]));
+}
+
+#[tokio::test]
+async fn a_frame_that_ends_half_way_is_not_refused_whatever_the_code() {
+    let (fake, client) = three().await;
+    fake.state.lock().put_chunk = 1;
+    let misrouted = ApiError::misrouted("the reason", RoutingError::default());
+    for status in [Status::permission_denied("the reason"), misrouted.to_status()] {
+        fake.fault("batch_put", Fault::ApplyThen(status));
+        let results = client.batch_put(["a", "b"].map(|key| Operation::put(key, "1"))).await;
+        assert!(results[0].is_ok(), "{results:?}");
+        let error = results[1].as_ref().unwrap_err();
+        assert!(error.is_unknown() && error.message().contains("the reason"), "{error}");
+    }
 }
 
 #[tokio::test]

@@ -67,10 +67,17 @@ impl Failure {
 
     /// The same for a request of which a part had been answered: the rest may have been begun.
     pub(crate) fn half_way(self, write: bool) -> Self {
-        if write {
-            return Self { error: self.error.with_outcome(Outcome::Unknown), ..self };
+        if !write || self.error.is_unknown() {
+            return self;
         }
-        self
+        let mut api = self.error.api().clone();
+        // Whoever it is passed on to would take these for a refusal, marked or not.
+        if api.routing.take().is_some() || refuses(api.kind) {
+            api.message = format!("the answers ended half way: {api}");
+            api.kind = ErrorKind::Unavailable;
+        }
+        let error = Error::new(api, Outcome::Unknown).with_request_id(self.error.request_id());
+        Self { error, cause: self.cause }
     }
 
     /// Of a read to which the server has said nothing for a while.
