@@ -11,6 +11,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use rustix::process::{Resource, getrlimit};
 
+use super::bounce_buffer::BOUNCE_BUFFERS;
+
 /// Enough for drives with sectors of 512 and of 4,096 bytes.
 const PAGE: usize = 4096;
 
@@ -41,12 +43,22 @@ impl Direct {
             return (read == buffer.len()).then_some(());
         }
         let len = (before + buffer.len()).next_multiple_of(self.align);
+        let from = offset - before as u64;
+        let wanted = before..before + buffer.len();
+        let mut show =
+            |read: &[u8]| read.get(wanted.clone()).map(|part| buffer.copy_from_slice(part));
+        // A single page is one piece wherever it lies.
+        if len > PAGE
+            && let Some(mut bounce) = BOUNCE_BUFFERS.take(len)
+        {
+            let read = rustix::io::pread(&self.file, bounce.bytes_mut(), from).ok()?;
+            return show(&bounce.bytes_mut()[..read]);
+        }
         let mut memory = Box::<[u8]>::new_uninit_slice(len + PAGE);
         let start = memory.as_ptr().align_offset(PAGE);
         let aligned = memory.get_mut(start..)?.get_mut(..len)?;
-        let (read, _) = rustix::io::pread(&self.file, aligned, offset - before as u64).ok()?;
-        buffer.copy_from_slice(read.get(before..before + buffer.len())?);
-        Some(())
+        let (read, _) = rustix::io::pread(&self.file, aligned, from).ok()?;
+        show(read)
     }
 }
 
@@ -66,4 +78,28 @@ fn alignment(file: &fs::File) -> Option<usize> {
     let found = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
     let align = found.stx_dio_offset_align.max(found.stx_dio_mem_align) as usize;
     (align.is_power_of_two() && align <= PAGE).then_some(align)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+    use crate::io::HugePage;
+
+    #[test]
+    fn a_read_of_any_size_shows_the_file_and_nothing_beyond_its_end() {
+        let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+        let bytes: Vec<u8> = (0..3_000_001_u32).map(|number| (number % 251) as u8).collect();
+        file.write_all(&bytes).unwrap();
+        let direct = Direct::open(&file).expect("this folder's file system has O_DIRECT");
+        for len in [100, PAGE + 1, 65_600, HugePage::BYTES + 1] {
+            let (mut read, last) = (vec![0; len], bytes.len() - len);
+            for offset in [0, 777, last] {
+                direct.read(offset as u64, &mut read).unwrap();
+                assert!(read == bytes[offset..offset + len], "{len} at {offset}");
+            }
+            assert_eq!(direct.read(last as u64 + 1, &mut read), None, "{len}");
+        }
+    }
 }

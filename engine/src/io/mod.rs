@@ -6,6 +6,7 @@
 //! [`Disk::sync_dir`] of its folder. Stores through a mapping of [`File::as_fd`] become durable by
 //! [`File::sync_range`] and by nothing else.
 
+mod bounce_buffer;
 mod capacity_disk;
 mod direct;
 mod durable;
