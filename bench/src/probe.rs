@@ -11,6 +11,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use memmap2::{Advice, MmapMut};
 use rand::RngExt as _;
 
 use crate::histogram::Latencies;
@@ -18,6 +19,7 @@ use crate::random::{Stream, generator};
 
 /// What a disk reads or writes at least.
 pub(crate) const PAGE_BYTES: usize = 4096;
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 const SYNCED_BYTES: usize = 64 << 20;
 /// Much more than a device keeps in its own memory.
 const READ_BYTES: usize = 1 << 30;
@@ -81,8 +83,12 @@ impl ReadProbe {
         eprintln!("measuring the disk: random reads of {bytes} bytes");
         let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path)?;
         sum_of_threads(threads, |thread| {
-            let mut buffer = vec![0; bytes + PAGE_BYTES];
-            let start = buffer.as_ptr().align_offset(PAGE_BYTES);
+            let mut buffer = MmapMut::map_anon(bytes + 2 * HUGE_PAGE_BYTES)?;
+            // A virtual drive fills scattered pages half as fast. Where this is refused, it is for the stores too.
+            let _ = buffer.advise(Advice::HugePage);
+            let start = buffer.as_ptr().align_offset(HUGE_PAGE_BYTES);
+            // Its page fault is not timed.
+            buffer[start..start + bytes].fill(1);
             let mut random = generator(Stream::Verify, thread);
             times_per_s(|| {
                 let offset = random.random_range(0..READ_BYTES / bytes) * bytes;
