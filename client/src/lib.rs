@@ -22,9 +22,9 @@
 //! The client keeps the cluster's shard map, goes to the server that owns a key, and follows splits
 //! and moves by itself. Errors say what to do: [`Error::kind`]. A failed write says whether it may
 //! have happened all the same: [`Error::outcome`]. Reads are retried under the call's deadline; a
-//! write too: it carries a request id, so that it is applied once however often it is sent. To servers that
-//! do not know these, a write is sent again only after a refusal that surely changed nothing. A write whose
-//! data was given up in between (another generation) is never retried.
+//! write too: it carries a request id, so that it is applied once however often it is sent. For a minute after
+//! a server has refused an id (it is too old, or its clock is more than an hour behind), a write is sent again only after a refusal
+//! that surely changed nothing. A write whose data was given up in between (another generation) is never retried.
 //!
 //! Many tasks may share a client, or clones of it: calls that are made at the same time travel together, so
 //! that they cost few messages. Each still has its own deadline and its own error.

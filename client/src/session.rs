@@ -6,13 +6,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use vmemkv_proto::v1;
 
 use crate::dispatch::KeyGate;
+use crate::error::Error;
+
+/// How long writes go without request ids after a server has refused one. It may be updated, or a clock set right.
+const PAUSE: Duration = Duration::from_secs(60);
 
 /// A client's session.
 #[derive(Debug)]
@@ -20,8 +24,6 @@ pub(crate) struct Session {
     inner: Mutex<Inner>,
     /// Keeps writes of one key apart.
     pub(crate) gate: KeyGate,
-    /// Servers know request ids. Relaxed: who sees it late is told so by a server.
-    on: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -30,27 +32,33 @@ struct Inner {
     next: u64,
     /// First serials of the tickets that are out.
     open: BTreeSet<u64>,
+    paused_until: Option<Instant>,
 }
 
 impl Session {
     pub(crate) fn new() -> Arc<Self> {
-        let inner = Inner { id: after(0), next: first_serial(), open: BTreeSet::new() };
-        Arc::new(Self {
-            inner: Mutex::new(inner),
-            gate: KeyGate::default(),
-            on: AtomicBool::new(true),
-        })
+        let inner =
+            Inner { id: after(0), next: first_serial(), open: BTreeSet::new(), paused_until: None };
+        Arc::new(Self { inner: Mutex::new(inner), gate: KeyGate::default() })
     }
 
     /// Whether writes get names.
     pub(crate) fn is_on(&self) -> bool {
-        self.on.load(Ordering::Relaxed)
+        let mut inner = self.inner.lock();
+        if inner.paused_until.take_if(|until| *until <= Instant::now()).is_some() {
+            // Not above the last one, which may be of a clock that was ahead. The serials go on.
+            inner.id = after(0);
+        }
+        inner.paused_until.is_none()
     }
 
-    /// A server does not know request ids: from now on as if there were none.
-    pub(crate) fn switch_off(&self) {
-        if self.on.swap(false, Ordering::Relaxed) {
-            tracing::info!("a server does not know request ids: unknown outcomes are not retried");
+    /// A server refuses this client's request ids: for a while writes get none.
+    pub(crate) fn pause(&self, refusal: &Error) {
+        let mut inner = self.inner.lock();
+        if inner.paused_until.is_none() {
+            inner.paused_until = Some(Instant::now() + PAUSE);
+            drop(inner);
+            tracing::warn!(%refusal, "for {PAUSE:?} writes have no request ids, and are not retried if their outcome is unknown");
         }
     }
 
@@ -73,7 +81,7 @@ impl Session {
     }
 }
 
-/// An id that no session of this client had, above those of sessions that began earlier elsewhere.
+/// An id above `last`, and above those of sessions that began earlier elsewhere.
 fn after(last: u64) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
@@ -143,6 +151,23 @@ mod tests {
         assert!(new.session > one.request_id().session);
         assert_eq!(new.serial, two.request_id().serial + 1);
         assert_ne!(Session::new().begin(1).request_id().session, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_pause_the_session_is_of_the_present_clock() {
+        let session = Session::new();
+        session.inner.lock().id = u64::MAX;
+        let before = session.begin(1).request_id();
+        for _ in 0..2 {
+            session.pause(&vmemkv_proto::check::unimplemented("request_id").into());
+            assert!(!session.is_on());
+            tokio::time::advance(PAUSE / 2).await;
+        }
+        assert!(session.is_on(), "a refusal during the pause does not make it longer");
+        let now = session.begin(1).request_id();
+        assert!(now.session < before.session && now.serial > before.serial);
+        assert!(session.is_on());
+        assert_eq!(session.begin(1).request_id().session, now.session);
     }
 
     /// As many as a job has that starts on all machines of a fleet at the full hour.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use tonic::Status;
 use vmemkv_client::{ApiError, Client, ErrorKind, IncrementOptions, Operation};
 
@@ -225,6 +226,23 @@ async fn servers_that_do_not_know_ids_get_none() {
     fake.fault("put", lost());
     assert!(client.put("k", "2").await.unwrap_err().is_unknown());
     assert_eq!(fake.calls("put"), calls + 1, "as before");
+}
+
+#[tokio::test]
+async fn refusals_of_ids_are_known_when_they_are_too_many_to_have_a_text() {
+    let keys = || (0..1000).map(|n| format!("key{n}"));
+    for as_batch in [true, false] {
+        let (fake, client) = named(1).await;
+        fake.state.lock().knows_request_ids = false;
+        let failed = if as_batch {
+            let results = client.batch_put(keys().map(|key| Operation::put(key, "v"))).await;
+            results.iter().filter(|result| result.is_err()).count()
+        } else {
+            let results = join_all(keys().map(|key| client.put(key, "v"))).await;
+            results.iter().filter(|result| result.is_err()).count()
+        };
+        assert_eq!((failed, fake.state.lock().applied.len()), (0, 1000), "as a batch: {as_batch}");
+    }
 }
 
 #[tokio::test]

@@ -124,6 +124,15 @@ impl Failure {
         self.cause.is_some() && !(write && self.error.is_unknown())
     }
 
+    /// Whether the server did nothing since it takes no request id of this client: it is too old, or their clocks are apart.
+    /// Of many errors in an answer only the first have a text; if another was meant, the attempt without an id meets it again.
+    pub(crate) fn refuses_request_id(&self) -> bool {
+        let message = self.error.message();
+        self.error.kind() == ErrorKind::Unimplemented
+            && !self.error.is_unknown()
+            && (message.is_empty() || message.contains("request_id"))
+    }
+
     /// Whether the connection is of no use any more.
     pub(crate) fn is_broken(&self) -> bool {
         matches!(self.cause, Some(Cause::Transport | Cause::Connect | Cause::Silence))

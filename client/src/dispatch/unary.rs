@@ -121,9 +121,8 @@ pub(crate) async fn call<U: Unary>(
             && plan.is_sure()
         {
             match failure.error().kind() {
-                // Not built there: as it was before there were names.
-                ErrorKind::Unimplemented if failure.error().message().contains("request_id") => {
-                    session.switch_off();
+                _ if failure.refuses_request_id() => {
+                    session.pause(failure.error());
                     ticket = None;
                     plan.set_named(false);
                     continue;

@@ -33,10 +33,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use vmemkv_engine::RequestId;
-use vmemkv_proto::check::{check_request_id, invalid, unimplemented};
+use vmemkv_proto::check::{check_request_id, invalid};
 use vmemkv_proto::v1::kv_server::{Kv, KvServer};
 use vmemkv_proto::v1::routing_error::Kind;
-use vmemkv_proto::{ApiError, key_order, v1};
+use vmemkv_proto::{ApiError, ErrorKind, key_order, v1};
 use vmemkv_secure::{Holding, JudgedKv};
 
 use self::caller::Caller;
@@ -79,7 +79,10 @@ fn request_id(wire: &v1::RequestId, offset: u64) -> Result<RequestId, ApiError> 
     check_request_id(wire)?;
     if wire.session > latest_session() {
         // Once it is forgotten all sessions below it are refused: those of everybody else.
-        return Err(unimplemented("request_id with a session that is ahead of the clock"));
+        // By this code and the field's name clients know to go on without.
+        let message = "request_id: its session is more than an hour ahead of this server's clock; \
+            check the clocks of both machines";
+        return Err(ApiError::new(ErrorKind::Unimplemented, message).with_not_applied());
     }
     let v1::RequestId { session, serial, ack_below } = *wire;
     let serial =

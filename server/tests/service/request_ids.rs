@@ -1,5 +1,7 @@
 //! Request ids: a repeat gets the answer of the first and changes nothing, also after a restart.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use vmemkv_proto::v1;
 use vmemkv_proto::v1::{batch_operation, batch_put_result};
 use vmemkv_proto::{ApiError, ErrorKind};
@@ -136,4 +138,23 @@ async fn wrong_ids_are_refused_and_forgotten_ones_are_unknown() {
     client.put(request(5, 5)).await.unwrap();
     let unknown = error(client.put(request(4, 4)).await);
     assert_eq!((unknown.kind, unknown.not_applied), (ErrorKind::Aborted, false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_may_be_an_hour_ahead_of_the_clock() {
+    let fixture = Fixture::start().await;
+    let mut client = fixture.client().await;
+    let ahead_by = |minutes: u64| {
+        let clock = UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(minutes * 60);
+        let session = u64::try_from(clock.as_micros() << 8).unwrap();
+        let request_id = Some(v1::RequestId { session, serial: 1, ack_below: 1 });
+        v1::PutRequest { request_id, ..put("k", "v") }
+    };
+    let refused = error(client.put(ahead_by(65)).await);
+    assert_eq!((refused.kind, refused.not_applied), (ErrorKind::Unimplemented, true));
+    for word in ["request_id", "check the clocks"] {
+        assert!(refused.message.contains(word), "{refused}");
+    }
+    assert_eq!(client.get(get("k")).await.unwrap().into_inner().value, None);
+    client.put(ahead_by(55)).await.unwrap();
 }

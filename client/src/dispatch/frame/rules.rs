@@ -28,18 +28,12 @@ impl Rules<'_> {
         again.then_some(failure)
     }
 
-    /// The server does not know names, or has forgotten the session, and nothing is in doubt: this
+    /// The server refuses names, or has forgotten the session, and nothing is in doubt: this
     /// attempt did nothing, and the next one goes as it did before there were names.
     pub(super) fn lacks_names(&self, index: usize, failure: &Failure, came: bool) -> bool {
-        let error = failure.error();
-        let lacks = match error.kind() {
-            ErrorKind::Unimplemented => {
-                error.message().contains("request_id") && !error.is_unknown()
-            }
-            // Of this operation; a whole part has never ended so.
-            ErrorKind::Aborted => came,
-            _ => false,
-        };
+        // Of this operation; a whole part has never ended so.
+        let is_forgotten = came && failure.error().kind() == ErrorKind::Aborted;
+        let lacks = is_forgotten || failure.refuses_request_id();
         self.own && lacks && !self.unsure.contains_key(&index)
     }
 }

@@ -316,7 +316,7 @@ impl<K: FrameKind> FrameRun<K> {
         if let (Some(session), Some(ticket)) = (&self.core.session, &self.ticket) {
             match why.error().kind() {
                 ErrorKind::Aborted => session.renew(ticket),
-                _ => session.switch_off(),
+                _ => session.pause(why.error()),
             }
         }
         self.ticket = None;
