@@ -13,6 +13,7 @@ mod frame;
 mod gate;
 mod gather;
 mod hear;
+mod pacer;
 mod plan;
 mod position;
 mod range;
@@ -34,6 +35,7 @@ pub use self::batch::{BatchGetAnswers, BatchPutAnswers};
 use self::core::Core;
 pub(crate) use self::failure::Failure;
 pub use self::gate::{GateGuard, KeyGate};
+pub use self::pacer::Pacer;
 pub use self::scan::ScanChunks;
 pub use self::watch::WatchEvents;
 use crate::channel_pool::ChannelPool;
@@ -194,11 +196,12 @@ impl Dispatcher {
     pub async fn batch_get(
         &self,
         request: v1::BatchGetRequest,
+        pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
         step: Duration,
     ) -> Result<BatchGetAnswers> {
         check_batch_get(&request)?;
-        Ok(BatchGetAnswers::start(&self.core, request, deadline, step).await)
+        Ok(BatchGetAnswers::start(&self.core, request, pacer, deadline, step).await)
     }
 
     /// Does the operations of an atomic frame, or none of them.
@@ -213,14 +216,16 @@ impl Dispatcher {
 
     /// Does the writes of one frame; the answers come in order and carry its id. Writes of frames
     /// that run at once are in no order: a [`KeyGate`] keeps frames that share keys apart.
+    /// An atomic frame has no portions, so `pacer` is not asked.
     pub async fn batch_put(
         &self,
         request: v1::BatchPutRequest,
+        pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
         step: Duration,
     ) -> Result<BatchPutAnswers> {
         check_batch_put(&request)?;
-        Ok(BatchPutAnswers::start(&self.core, request, deadline, step).await)
+        Ok(BatchPutAnswers::start(&self.core, request, pacer, deadline, step).await)
     }
 
     pub(crate) fn get_stream(

@@ -44,8 +44,7 @@ async fn m16_an_increment_counts_once_however_often_it_is_sent() {
     assert_eq!(client.increment("n", 5).await.unwrap(), 5);
     assert_eq!((fake.calls("increment"), fake.state.lock().applied.len()), (3, 1));
     let calls = (0..50).map(|_| client.increment("n", -1));
-    let mut values: Vec<_> =
-        futures::future::join_all(calls).await.into_iter().map(Result::unwrap).collect();
+    let mut values: Vec<_> = join_all(calls).await.into_iter().map(Result::unwrap).collect();
     values.sort_unstable();
     assert!(values.into_iter().eq(-45..5), "each has a value of its own");
     let options = IncrementOptions::new().initial(100);

@@ -67,7 +67,7 @@ impl Access {
     }
 
     /// Whether its caller may do only so much in a second.
-    pub(crate) fn is_paced(&self) -> bool {
+    pub fn is_paced(&self) -> bool {
         self.0.as_ref().is_some_and(|holder| holder.pace.is_some())
     }
 
@@ -77,6 +77,11 @@ impl Access {
             pace.call()?.wait().await;
         }
         Ok(())
+    }
+
+    /// How many of the operations that a frame has `left` its [next portion](Pace::portion) has; without a rate all.
+    pub fn portion(&self, left: usize) -> usize {
+        self.paced().map_or(left, |pace| pace.portion().min(left))
     }
 
     /// Waits until the caller may do so many operations of a stream.

@@ -1,8 +1,8 @@
 //! [`Pace`]: so many operations a second, for all that have the same token, or of the keys of a prefix.
 //!
 //! Invariants: after a rest at most a second's worth passes at once; then, on average, no more than the rate;
-//! nothing is refused for its size, but whoever comes behind pays for it. Who is refused, or gives up
-//! waiting, has taken nothing: else retries alone could use up the rate.
+//! nothing is refused for its size, but whoever comes behind pays for it, so frames are done in [portions](Pace::portion).
+//! Who is refused, or gives up waiting, has taken nothing: else retries alone could use up the rate.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,8 +13,10 @@ use vmemkv_proto::{ApiError, ErrorKind};
 const SECOND_NS: u64 = 1_000_000_000;
 /// A single call waits no longer than this.
 const PATIENCE_NS: u64 = SECOND_NS;
+/// What a portion is worth at least: a single call has the patience for 64 of them.
+const PORTION_NS: u64 = PATIENCE_NS / 64;
 
-/// Calls and frames that a rate has held up or refused in this process. Orders nothing.
+/// Calls and portions of frames that a rate has held up or refused in this process. Orders nothing.
 static THROTTLED: AtomicU64 = AtomicU64::new(0);
 
 /// So many operations a second; after a rest a second's worth passes at once.
@@ -33,7 +35,7 @@ impl Pace {
         Self { owner, per_s, began: Instant::now(), paid_ns: AtomicU64::new(0) }
     }
 
-    /// How many calls and frames the rates of this process have held up or refused.
+    /// How many calls and portions of frames the rates of this process have held up or refused.
     pub fn throttled() -> u64 {
         THROTTLED.load(Ordering::Relaxed)
     }
@@ -54,6 +56,18 @@ impl Pace {
                 .with_retry_after_ms(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1))
         })?;
         Ok(self.turn(1, wait))
+    }
+
+    /// How many operations of a frame to take a turn for: all that may pass now, or so few that others, and the frame's
+    /// own caller, do not wait long. Never 0.
+    pub fn portion(&self) -> usize {
+        self.portion_at(self.now_ns())
+    }
+
+    fn portion_at(&self, now_ns: u64) -> usize {
+        let saved_ns = now_ns.saturating_sub(self.paid_ns.load(Ordering::Relaxed));
+        let worth_ns = saved_ns.clamp(PORTION_NS, SECOND_NS);
+        (worth_ns * u64::from(self.per_s.get()) / SECOND_NS).max(1) as usize
     }
 
     /// The turn of so many operations of a stream, however far away it is.
@@ -115,11 +129,18 @@ impl Turn<'_> {
     }
 
     /// Waits for it.
-    pub async fn wait(mut self) {
-        if let Some(at) = self.at {
-            tokio::time::sleep_until(at).await;
+    pub async fn wait(self) {
+        Self::wait_for_all(&mut [self]).await;
+    }
+
+    /// Waits for the last of them; until then all can be given back.
+    pub async fn wait_for_all(turns: &mut [Self]) {
+        if let Some(last) = turns.iter().filter_map(|turn| turn.at).max() {
+            tokio::time::sleep_until(last).await;
         }
-        self.operations = 0;
+        for turn in turns {
+            turn.operations = 0;
+        }
     }
 }
 
@@ -171,6 +192,28 @@ mod tests {
         assert!(refused > Duration::from_secs(407), "{refused:?}");
         // Who was refused has taken nothing.
         assert_eq!(pace.take(now, 1, PATIENCE_NS).unwrap_err(), refused);
+    }
+
+    #[test]
+    fn a_portion_is_what_was_saved_or_else_little() {
+        let (fast, slow, now_ns) = (pace(6400), pace(1), 100 * SECOND_NS);
+        for (taken, portion) in [(0, 6400), (6000, 400), (10_000, 100)] {
+            for pace in [&fast, &slow] {
+                pace.take(now_ns, taken, u64::MAX).unwrap();
+            }
+            assert_eq!((fast.portion_at(now_ns), slow.portion_at(now_ns)), (portion, 1));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_gives_up_at_one_rate_has_taken_nothing_of_another() {
+        let (free, owing) = (pace(1), pace(1));
+        owing.frame(1000).wait().await;
+        let mut turns = [free.frame(1000), owing.frame(1000)];
+        let wait = tokio::time::timeout(Duration::from_secs(5), Turn::wait_for_all(&mut turns));
+        assert!(wait.await.is_err());
+        drop(turns);
+        assert!(free.call().unwrap().is_now());
     }
 
     #[tokio::test(start_paused = true)]

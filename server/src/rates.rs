@@ -42,6 +42,17 @@ impl Rates {
         self.call(|keys| keys.overlaps(range)).await
     }
 
+    /// The place at which the [next portion](Pace::portion) of a frame ends, of whose keys these count; none: not before its end.
+    pub(crate) fn end_of_portion<'k>(
+        &self,
+        keys: &(impl Iterator<Item = (usize, &'k [u8])> + Clone),
+    ) -> Option<usize> {
+        let beyond = self.0.iter().filter_map(|(range, pace)| {
+            keys.clone().filter(|(_, key)| range.contains(key)).nth(pace.portion())
+        });
+        beyond.map(|(place, _)| place).min()
+    }
+
     /// When a stream may have these keys, however long it is until then.
     pub(crate) fn frame<'k>(&self, keys: &(impl Iterator<Item = &'k [u8]> + Clone)) -> Turns<'_> {
         let turns = self.0.iter().filter_map(|(range, pace)| {
@@ -69,9 +80,7 @@ impl Turns<'_> {
     }
 
     /// Waits for all of them.
-    pub(crate) async fn wait(self) {
-        for turn in self.0 {
-            turn.wait().await;
-        }
+    pub(crate) async fn wait(mut self) {
+        Turn::wait_for_all(&mut self.0).await;
     }
 }

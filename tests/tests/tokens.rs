@@ -363,6 +363,60 @@ async fn a_token_is_good_for_so_many_operations_a_second() -> Result<()> {
     Ok(())
 }
 
+/// By the rate of a token and by that of a prefix, each at a server and through a router.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_that_is_worth_more_time_than_its_client_waits_is_slowed_and_done() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let mut tokens = Tokens::new(folder.path())?;
+    let slow = tokens.make(&["slow", "--role", "write", "--operations-per-s", "100"])?;
+    let slowest = tokens.make(&["slowest", "--role", "write", "--operations-per-s", "1"])?;
+    let free = tokens.make(&["free", "--role", "write"])?;
+    tokens.write()?;
+    let rate = |prefix| {
+        format!("[[server.limits.prefixes]]\nprefix = '{prefix}'\noperations_per_s = 100\n")
+    };
+    let [config, known, own] = ["rates.toml", "tokens.toml", "own"].map(|name| tokens.file(name));
+    std::fs::write(&config, rate('c') + &rate('d'))?;
+    let files = ["--config", &config, "--tokens", &known, "--own-token", &own];
+    let dev = Dev::start_with(VMEMKV, &folder.path().join("data"), &files, &[])?;
+    let check = async |(prefix, token, by_proxy): (char, &String, bool)| {
+        let client =
+            Client::builder().address(&dev.router).token(token).deadline(Duration::from_secs(5));
+        let client = if by_proxy { client.through_proxy() } else { client }.connect().await?;
+        let (key, began) = (|n: usize| format!("{prefix}{}", n % 100), Instant::now());
+        let puts = (0..900).map(|n| vmemkv_client::Operation::put(key(n), n.to_string()));
+        // It learns that the writes of a key may share a frame.
+        client.batch_put(puts.clone().take(1)).await;
+        for written in client.batch_put(puts).await {
+            written.context(prefix)?;
+        }
+        for (last, read) in (800..).zip(client.batch_get((0..100).map(key)).await) {
+            ensure!(read.context(prefix)? == Some(last.to_string().into()), "{}", key(last));
+        }
+        ensure!(began.elapsed() > Duration::from_secs(8), "{prefix}: {:?}", began.elapsed());
+        Ok(())
+    };
+    let ways = [('a', &slow, false), ('b', &slow, true), ('c', &free, false), ('d', &free, true)];
+    futures::future::try_join_all(ways.map(&check)).await?;
+
+    // A router that stops does not wait for the rate, and says what it has left undone.
+    let frame = v1::BatchPutRequest { operations: vec![put("e"); 4000], ..Default::default() };
+    let mut kv = KvClient::new(channel(&dev.router).await?);
+    let mut answers = kv.batch_put(asks(&slowest, iter([frame]))).await?.into_inner();
+    let mut last = answers.message().await?.context("no answer")?;
+    dev.signal(libc::SIGTERM);
+    while !last.done {
+        last = answers.message().await?.context("no last answer")?;
+    }
+    let last = last.results.pop().and_then(|result| result.result);
+    ensure!(
+        matches!(&last, Some(batch_put_result::Result::Error(error)) if error.not_applied),
+        "{last:?}"
+    );
+    Ok(())
+}
+
 #[test]
 fn a_group_of_routers_knows_its_own_by_their_token() -> Result<()> {
     let _turn = turn();

@@ -24,6 +24,7 @@ use super::atomic;
 use super::core::Core;
 use super::frame::{FrameKind, FrameRun, Gets, Puts, PutsExtra};
 use super::gate::{GateGuard, KeyGate};
+use super::pacer::Pacer;
 use crate::deadline::Deadline;
 use crate::error::Error;
 
@@ -90,10 +91,11 @@ impl BatchGetAnswers {
     pub(super) async fn start(
         core: &Arc<Core>,
         request: v1::BatchGetRequest,
+        pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
         step: Duration,
     ) -> Self {
-        let run = FrameRun::start(core, request.keys, (), deadline, step).await;
+        let run = FrameRun::start(core, request.keys, (), pacer, deadline, step).await;
         Self(Answers::new(request.id, run))
     }
 
@@ -127,6 +129,7 @@ impl BatchPutAnswers {
     pub(super) async fn start(
         core: &Arc<Core>,
         request: v1::BatchPutRequest,
+        pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
         step: Duration,
     ) -> Self {
@@ -138,7 +141,7 @@ impl BatchPutAnswers {
         }
         let v1::BatchPutRequest { operations, request_id, serial_offsets, .. } = request;
         let extra = PutsExtra { request_id, serial_offsets };
-        let run = FrameRun::start(core, operations, extra, deadline, step).await;
+        let run = FrameRun::start(core, operations, extra, pacer, deadline, step).await;
         Self { id, answers: PutAnswers::Parts(Box::new(Answers::new(id, run))) }
     }
 
@@ -170,7 +173,7 @@ pub(crate) fn get_stream(
         .map(move |keys| {
             let core = Arc::clone(&core);
             Started::<Gets>::spawn(async move {
-                (FrameRun::start(&core, keys, (), Deadline::none(), step).await, None)
+                (FrameRun::start(&core, keys, (), None, Deadline::none(), step).await, None)
             })
         })
         .buffered(FRAMES_IN_FLIGHT)
@@ -196,7 +199,8 @@ pub(crate) fn put_stream(
             let core = Arc::clone(&core);
             Started::<Puts>::spawn(async move {
                 let extra = PutsExtra::default();
-                let run = FrameRun::start(&core, operations, extra, Deadline::none(), step).await;
+                let run =
+                    FrameRun::start(&core, operations, extra, None, Deadline::none(), step).await;
                 (run, Some(guard))
             })
         })

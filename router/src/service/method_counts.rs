@@ -102,7 +102,7 @@ impl MethodCounts {
             ("shed", "Calls that were refused because too many were under way.", shed),
             (
                 "throttled",
-                "Calls and frames that a rate has held up or refused.",
+                "Calls and portions of frames that a rate has held up or refused.",
                 Pace::throttled(),
             ),
         ] {

@@ -20,6 +20,7 @@ mod increment;
 mod info;
 mod pipeline;
 mod point;
+mod portion;
 mod read;
 mod scan;
 #[cfg(test)]

@@ -13,7 +13,7 @@ use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_server::PrefixRate;
 
-use crate::harness::{Fixture, eventually, fill, get, put, put_operation, value};
+use crate::harness::{Fixture, eventually, fill, get, put, put_operation, use_up_rate, value};
 
 const LIMIT_BYTES: u64 = 256 << 20;
 const MIB: usize = 1 << 20;
@@ -131,7 +131,7 @@ async fn requests_that_wait_are_shed_beyond_a_share_and_not_done() {
     let fixture = small().await;
     let client = fixture.client().await;
     // An hour's worth of its rate: frames behind it wait.
-    fill(&mut client.clone(), "slow", 3600, 1).await;
+    use_up_rate(&mut client.clone(), "slow", 3600).await;
     let frames = (0..50).map(|_| {
         let operations = vec![put_operation("slow", vec![0; 2 * MIB])];
         let frame = v1::BatchPutRequest { operations, ..Default::default() };

@@ -209,3 +209,11 @@ pub(crate) fn cannot_store_identity(fixture: &Fixture) {
     // No file can be renamed to a directory, not even by root.
     std::fs::create_dir(&identity).unwrap();
 }
+
+/// Takes so many operations of the rate of a prefix at once, as only an atomic frame can: who comes behind pays.
+pub(crate) async fn use_up_rate(client: &mut KvClient<Channel>, prefix: &str, count: usize) {
+    let operations = (0..count).map(|n| put_operation(&format!("{prefix}{n:05}"), "v")).collect();
+    let frame = v1::BatchPutRequest { operations, atomic: true, ..Default::default() };
+    let mut answers = client.batch_put(tokio_stream::iter([frame])).await.unwrap().into_inner();
+    assert!(answers.message().await.unwrap().is_some());
+}

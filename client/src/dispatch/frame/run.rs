@@ -1,7 +1,7 @@
 //! [`FrameRun`]: one frame under way.
 //!
 //! A frame is worked on in segments, one after the other. It has only one, unless a key is written again behind a
-//! write with a condition.
+//! write with a condition, or it has a [`Pacer`].
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,8 +17,9 @@ use super::rules::Rules;
 use crate::deadline::Deadline;
 use crate::dispatch::core::Core;
 use crate::dispatch::failure::Failure;
+use crate::dispatch::pacer::Pacer;
 use crate::dispatch::plan::{Plan, generation_of};
-use crate::error::Error;
+use crate::error::{Error, Outcome};
 use crate::routes::Route;
 use crate::session::Ticket;
 
@@ -28,6 +29,9 @@ pub(crate) struct FrameRun<K: FrameKind> {
     plan: Plan,
     ops: Vec<K::Op>,
     extra: K::Extra,
+    pacer: Option<Arc<dyn Pacer>>,
+    /// End of the operations that the pacer has let pass.
+    portion_end: usize,
     /// Bounds the whole, and is told to servers.
     deadline: Deadline,
     /// Bounds each result that is waited for.
@@ -60,6 +64,7 @@ impl<K: FrameKind> FrameRun<K> {
         core: &Arc<Core>,
         ops: Vec<K::Op>,
         extra: K::Extra,
+        pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
         step: Duration,
     ) -> Self {
@@ -77,8 +82,10 @@ impl<K: FrameKind> FrameRun<K> {
             core: Arc::clone(core),
             plan: Plan::new(core, K::NAME, deadline, K::WRITE),
             owners: vec![None; ops.len()],
+            portion_end: if pacer.is_some() { 0 } else { ops.len() },
             ops,
             extra,
+            pacer,
             deadline,
             step,
             next: 0,
@@ -150,15 +157,35 @@ impl<K: FrameKind> FrameRun<K> {
 
     /// Sends the segment that begins at `self.sent`.
     async fn send_segment(&mut self) {
+        if self.sent == self.portion_end {
+            self.wait_for_portion().await;
+        }
         let Self { ops, unsent, order, .. } = self;
-        let valid = (self.sent..ops.len()).filter(|index| !unsent.contains_key(index));
+        let valid = (self.sent..self.portion_end).filter(|index| !unsent.contains_key(index));
         let write = |index: usize| (index, &K::key(&ops[index])[..], K::has_condition(&ops[index]));
         let cut = if K::WRITE { order.begin_segment(valid.clone().map(write)) } else { None };
-        let end = cut.unwrap_or(ops.len());
+        let end = cut.unwrap_or(self.portion_end);
         let mut indexes = Vec::with_capacity(end - self.sent);
         indexes.extend(valid.take_while(|index| *index < end));
         self.sent = end;
         self.send(indexes).await;
+    }
+
+    async fn wait_for_portion(&mut self) {
+        let left = self.portion_end..self.ops.len();
+        let Some(pacer) = self.pacer.as_ref().filter(|_| !left.is_empty()) else { return };
+        let passed = self.deadline.bound(pacer.next_portion(left.len())).await;
+        match passed.map_or_else(|| Err(Deadline::passed(K::NAME)), |passed| Ok(passed?)) {
+            Ok(portion) => self.portion_end += portion.clamp(1, left.len()),
+            Err(error) => {
+                self.portion_end = left.end;
+                let refusal = error.with_outcome(Outcome::NotApplied);
+                for index in left {
+                    self.unsent.entry(index).or_insert_with(|| refusal.clone());
+                }
+            }
+        }
+        self.start_step();
     }
 
     /// Sends operations, given ascending, split by who owns their keys.

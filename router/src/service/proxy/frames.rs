@@ -22,6 +22,7 @@ use vmemkv_trace::Timed;
 use super::forbidden::Forbidden;
 use super::outlet::{Outlet, pass, room, send_last, spawn_for, unless_gone};
 use super::stop::{Stop, stopping};
+use super::token_pacer::TokenPacer;
 use super::{Answers, STEP};
 use crate::service::time_left::{late, time_left};
 
@@ -42,16 +43,14 @@ pub(super) fn gets(
     in_order(|order| async move {
         let mut frames = Frames { frames, stop, deadline, holding, order, check: check_batch_get };
         while let Some((mut frame, held, out)) = frames.next().await {
-            if !frames.pace(&access, frame.keys.len(), &out).await {
-                return;
-            }
             let forbidden = Forbidden::gets(&access, &mut frame);
             let (dispatcher, holding) = (dispatcher.clone(), frames.holding.clone());
+            let pacer = TokenPacer::of(&access, &frames.stop);
             spawn_for(out, |out| async move {
                 let (_held, keys) = (held, frame.keys.len());
                 let timed = Timed::frame(keys);
                 let sent = async {
-                    let answers = dispatcher.batch_get(frame, deadline, STEP).await?;
+                    let answers = dispatcher.batch_get(frame, pacer, deadline, STEP).await?;
                     send_gets(answers, keys, &holding, &out, forbidden, timed).await
                 };
                 // The servers are let go of first: the caller may never take the error.
@@ -75,7 +74,8 @@ pub(super) fn puts(
         let gate = KeyGate::default();
         let mut frames = Frames { frames, stop, deadline, holding, order, check: check_batch_put };
         while let Some((mut frame, held, out)) = frames.next().await {
-            if !frames.pace(&access, frame.operations.len(), &out).await {
+            // Other frames wait in the dispatcher, portion by portion.
+            if frame.atomic && !frames.pace(&access, frame.operations.len(), &out).await {
                 return;
             }
             let forbidden = Forbidden::puts(&access, &mut frame);
@@ -86,11 +86,11 @@ pub(super) fn puts(
                 entered = gate.enter(&frame.operations) => entered,
             };
             let (dispatcher, holding) = (dispatcher.clone(), frames.holding.clone());
-            let order = frames.order.clone();
+            let (pacer, order) = (TokenPacer::of(&access, &frames.stop), frames.order.clone());
             spawn_for(out, |out| async move {
                 let sent = async {
                     let (_held, timed) = (held, Timed::frame(frame.operations.len()));
-                    let answers = dispatcher.batch_put(frame, deadline, STEP).await?;
+                    let answers = dispatcher.batch_put(frame, pacer, deadline, STEP).await?;
                     send_puts(answers, &holding, &out, forbidden, timed).await
                 };
                 // Whoever has gone may have put things right by another way since: what was sent is neither waited

@@ -17,6 +17,7 @@ mod kv;
 mod map_source;
 mod outlet;
 mod stop;
+mod token_pacer;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -63,5 +63,10 @@ impl Stop {
 
 /// The last word of a stream: what it has not answered, it has not done.
 pub(super) fn stopping() -> Status {
-    ApiError::unavailable("the router stops", RETRY_HINT_MS).to_status()
+    refusal().to_status()
+}
+
+/// The same for one operation.
+pub(super) fn refusal() -> ApiError {
+    ApiError::unavailable("the router stops", RETRY_HINT_MS)
 }

@@ -28,6 +28,7 @@ use super::caller::{Caller, Stop};
 use super::frame_writer::SLICE;
 use super::get_answer::{BATCH_GET_MESSAGE_BYTES, GetAnswer};
 use super::pipeline::{Frame, Ordered, answer_frames};
+use super::portion;
 use super::read::{self, Read};
 use crate::ownership::Admission;
 
@@ -39,30 +40,31 @@ const KEYS_PER_TURN: usize = 256;
 /// Answers the frames of a stream, with messages that are [encoded](super::encoded).
 pub(super) fn serve(caller: Caller, frames: Streaming<v1::BatchGetRequest>) -> Ordered<Bytes> {
     let turn_keys = Arc::new(AtomicUsize::new(KEYS_PER_TURN));
-    answer_frames(caller, frames, move |caller, frame, out| {
+    answer_frames(caller, frames, move |caller, frame, first_portion, out| {
         // Reads need no order among frames: but for the admission all of it is the rest.
-        let reader = FrameReader::admit(caller, &frame, out, Arc::clone(&turn_keys));
-        ready(reader.map(|reader| reader.run(frame)))
+        let admitted = caller.node.ownership.admit().map_err(Stop::from);
+        ready(admitted.and_then(|admission| {
+            let reader = FrameReader::new(caller, &frame, out, Arc::clone(&turn_keys))?;
+            Ok(reader.run(frame, admission, first_portion))
+        }))
     })
 }
 
 impl Frame for v1::BatchGetRequest {
-    const ROLE: Role = Role::Read;
     const IS_KEPT: bool = true;
 
     fn check(&self) -> Result<(), ApiError> {
         check_batch_get(self)
     }
 
-    fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone + Send {
-        self.keys.iter().map(Bytes::as_ref)
+    async fn first_portion(&self, caller: &Caller) -> usize {
+        portion::next(caller, &self.keys).await
     }
 }
 
 /// One frame while it is answered.
 struct FrameReader {
     caller: Caller,
-    admission: Admission,
     engine: Arc<Engine>,
     answer: GetAnswer,
     /// Keys that have failed their check and are not answered yet, by their place in the frame.
@@ -95,14 +97,13 @@ impl AsRef<[u8]> for Followed {
 }
 
 impl FrameReader {
-    fn admit(
+    fn new(
         caller: Caller,
         frame: &v1::BatchGetRequest,
         out: Sender<Result<Bytes, Status>>,
         turn_keys: Arc<AtomicUsize>,
     ) -> Result<Self, Stop> {
         Ok(Self {
-            admission: caller.node.ownership.admit()?,
             engine: caller.node.engine()?,
             caller,
             answer: GetAnswer::new(frame.id, frame.keys.len()),
@@ -118,8 +119,8 @@ impl FrameReader {
         })
     }
 
-    async fn run(mut self, frame: v1::BatchGetRequest) {
-        let read = self.read_frame(&frame).await;
+    async fn run(mut self, frame: v1::BatchGetRequest, admission: Admission, first_portion: usize) {
+        let read = self.read_frame(&frame, admission, first_portion).await;
         // The last word may wait for ever for its reader: without all that was held.
         let (caller, out) = (self.caller.clone(), self.out.clone());
         drop((self, frame));
@@ -130,11 +131,38 @@ impl FrameReader {
         }
     }
 
-    async fn read_frame(&mut self, frame: &v1::BatchGetRequest) -> Result<(), Stop> {
+    async fn read_frame(
+        &mut self,
+        frame: &v1::BatchGetRequest,
+        mut admission: Admission,
+        mut portion_end: usize,
+    ) -> Result<(), Stop> {
         // Not one for each key: there may be thousands.
         let _reading = Trace::current().phase("read").with_keys(frame.keys.len());
-        let keys = &frame.keys;
-        let mut checked = 0;
+        loop {
+            self.read_portion(frame, admission, portion_end).await?;
+            if portion_end == frame.keys.len() {
+                self.answer.finish();
+                return self.send().await;
+            }
+            self.answer.flush();
+            self.send().await?;
+            let next = portion::next(&self.caller, &frame.keys[portion_end..]);
+            portion_end += self.caller.while_listening(&self.out, next).await?;
+            admission = self.caller.node.ownership.admit()?;
+            self.engine = self.caller.node.engine()?;
+        }
+    }
+
+    /// Reads the keys before `portion_end` that have no result yet.
+    async fn read_portion(
+        &mut self,
+        frame: &v1::BatchGetRequest,
+        admission: Admission,
+        portion_end: usize,
+    ) -> Result<(), Stop> {
+        let keys = &frame.keys[..portion_end];
+        let mut checked = self.answer.results();
         while self.answer.results() < keys.len() {
             let at = self.answer.results();
             if at > 0 {
@@ -151,7 +179,7 @@ impl FrameReader {
             let end = keys.len().min(at + self.turn_keys.load(Ordering::Relaxed));
             // What an earlier turn has left is not checked, nor counted, again.
             if checked < end {
-                self.check(frame, checked..end);
+                self.check(frame, &admission, checked..end);
                 checked = end;
             }
             let waiting = self.read_at_hand(&keys[at..end]);
@@ -170,12 +198,11 @@ impl FrameReader {
                 keys_of_turn(self.answer.results() - at, self.turn_bytes, self.most_turn_bytes);
             self.turn_keys.store(turn, Ordering::Relaxed);
         }
-        self.answer.finish();
-        self.send().await
+        Ok(())
     }
 
     /// Notes which of the keys at these places are refused.
-    fn check(&mut self, frame: &v1::BatchGetRequest, places: Range<usize>) {
+    fn check(&mut self, frame: &v1::BatchGetRequest, admission: &Admission, places: Range<usize>) {
         let mut allowed_from = places.start;
         for place in places.clone() {
             let key = &frame.keys[place];
@@ -183,17 +210,22 @@ impl FrameReader {
                 check_key("keys", key).and_then(|()| self.caller.access.key(Role::Read, key))
             {
                 self.refused.insert(place, error);
-                self.check_shards(frame, allowed_from..place);
+                self.check_shards(frame, admission, allowed_from..place);
                 allowed_from = place + 1;
             }
         }
-        self.check_shards(frame, allowed_from..places.end);
+        self.check_shards(frame, admission, allowed_from..places.end);
     }
 
     /// The same of keys that the caller may read, which count as load of their shards.
-    fn check_shards(&mut self, frame: &v1::BatchGetRequest, mut places: Range<usize>) {
+    fn check_shards(
+        &mut self,
+        frame: &v1::BatchGetRequest,
+        admission: &Admission,
+        mut places: Range<usize>,
+    ) {
         while !places.is_empty() {
-            let run = self.admission.check_run_of_frame(&frame.keys[places.clone()], &frame.routes);
+            let run = admission.check_run_of_frame(&frame.keys[places.clone()], &frame.routes);
             places.start += run.unwrap_or_else(|error| {
                 self.refused.insert(places.start, error);
                 1

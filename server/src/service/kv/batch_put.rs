@@ -20,14 +20,14 @@ use vmemkv_proto::key_order::FailedKeys;
 use vmemkv_proto::limits::ANSWER_TARGET_BYTES;
 use vmemkv_proto::v1::batch_put_result;
 use vmemkv_proto::{ApiError, v1};
-use vmemkv_secure::{Access, Holding, Role};
+use vmemkv_secure::{Access, Holding};
 use vmemkv_trace::Trace;
 
 use super::caller::{Caller, Gone, Stop};
 use super::frame_writer::{FrameWriter, SLICE};
 use super::pipeline::{Frame, Ordered, answer_frames};
 use super::write::{self, hold_met, is_put};
-use super::{atomic_put, request_id};
+use super::{atomic_put, portion, request_id};
 use crate::engine_error::{self, Effect};
 use crate::io_pool::Class;
 use crate::metrics::Metrics;
@@ -46,15 +46,18 @@ pub(super) fn serve(
 }
 
 impl Frame for v1::BatchPutRequest {
-    const ROLE: Role = Role::Write;
     const IS_KEPT: bool = false;
 
     fn check(&self) -> Result<(), ApiError> {
         check_batch_put(self)
     }
 
-    fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone + Send {
-        self.operations.iter().map(write::key_of)
+    async fn first_portion(&self, caller: &Caller) -> usize {
+        if self.atomic {
+            portion::whole(caller, &self.operations).await
+        } else {
+            portion::next(caller, &self.operations).await
+        }
     }
 }
 
@@ -62,9 +65,10 @@ impl Frame for v1::BatchPutRequest {
 pub(super) async fn begin(
     caller: Caller,
     frame: v1::BatchPutRequest,
+    first_portion: usize,
     out: Sender<Result<v1::BatchPutResponse, Status>>,
 ) -> Result<impl Future<Output = ()> + Send + 'static, Stop> {
-    let applied = apply_frame(&caller, frame, out).await?;
+    let applied = apply_frame(&caller, frame, first_portion, out).await?;
     Ok(finish(caller, applied))
 }
 
@@ -87,16 +91,17 @@ async fn finish(caller: Caller, mut applied: Applied) {
     }
 }
 
-/// Applies all operations of a frame. Answers leave from here only when that takes long, or when the frame's
+/// Applies all operations of a frame. Answers leave from here only between portions, when that takes long, or when the frame's
 /// conditions met more bytes than are held.
 async fn apply_frame(
     caller: &Caller,
     frame: v1::BatchPutRequest,
+    first_portion: usize,
     out: Sender<Result<v1::BatchPutResponse, Status>>,
 ) -> Result<Applied, Stop> {
     caller.check()?;
     let node = &caller.node;
-    let admission = node.ownership.admit()?;
+    let mut admission = node.ownership.admit()?;
     let engine = node.engine()?;
     Metrics::count(&node.metrics.batch_put_frames);
     let writer = FrameWriter::new(frame.id, frame.operations.len(), out);
@@ -116,6 +121,7 @@ async fn apply_frame(
         id: frame.request_id,
         offsets: frame.serial_offsets,
         next: 0,
+        portion_end: first_portion,
         access: caller.access.clone(),
         holding: caller.holding.clone(),
         full: None,
@@ -123,6 +129,19 @@ async fn apply_frame(
     };
     let mut begun = false;
     while operations.left() > 0 {
+        if operations.next == operations.portion_end {
+            drop(admission);
+            let admitted = admit_portion(caller, &mut operations);
+            (admission, applied.engine) = match applied.writer.unless_gone(admitted).await? {
+                Ok(admitted) => admitted,
+                // One by one: as the stream's status it would say that nothing of the frame was done.
+                Err(refused) if refused.not_applied => {
+                    applied.outcomes = vec![Err(refused); operations.left()];
+                    break;
+                }
+                Err(late) => return Err(late.into()),
+            };
+        }
         let class = Class::of_writes(operations.operations.as_slice().iter().any(is_put));
         let job = {
             let (node, engine) = (Arc::clone(node), Arc::clone(&applied.engine));
@@ -154,6 +173,16 @@ async fn apply_frame(
     Ok(applied)
 }
 
+/// Waits for the next portion. Shards may have come and gone by then.
+async fn admit_portion(
+    caller: &Caller,
+    operations: &mut Operations,
+) -> Result<(Admission, Arc<Engine>), ApiError> {
+    let left = operations.operations.as_slice();
+    operations.portion_end += caller.unless_stopped(portion::next(caller, left)).await?;
+    Ok((caller.node.ownership.admit()?, caller.node.engine()?))
+}
+
 /// The operations of a frame that are not applied yet.
 struct Operations {
     operations: std::vec::IntoIter<v1::BatchOperation>,
@@ -161,6 +190,8 @@ struct Operations {
     /// Of all operations, or none: then they count from 0.
     offsets: Vec<u32>,
     next: usize,
+    /// Those from here on have to wait for a rate.
+    portion_end: usize,
     /// What the caller may write.
     access: Access,
     holding: Holding,
@@ -183,7 +214,7 @@ impl Operations {
     }
 }
 
-/// Applies operations until there are none, it is time to answer, or the conditions met as many bytes as are held.
+/// Applies operations until their portion ends, it is time to answer, or the conditions met as many bytes as are held.
 fn apply_some(
     node: &Node,
     engine: &Engine,
@@ -192,9 +223,10 @@ fn apply_some(
     operations: &mut Operations,
     is_time: impl Fn() -> bool,
 ) -> Vec<Outcome> {
-    let mut outcomes = Vec::with_capacity(operations.left());
+    let mut outcomes = Vec::with_capacity(operations.portion_end - operations.next);
     let mut held = 0;
     while held < ANSWER_TARGET_BYTES
+        && operations.next < operations.portion_end
         && !is_time()
         && let Some((operation, id)) = operations.next()
     {

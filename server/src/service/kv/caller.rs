@@ -88,11 +88,11 @@ impl Caller {
     }
 
     /// The same for a wait that is of no use once nobody listens at `out`.
-    pub(super) async fn while_listening<T>(
+    pub(super) async fn while_listening<T, W>(
         &self,
         out: &Sender<T>,
-        wait: impl Future<Output = ()>,
-    ) -> Result<(), Stop> {
+        wait: impl Future<Output = W>,
+    ) -> Result<W, Stop> {
         tokio::select! {
             biased;
             waited = self.unless_stopped(wait) => Ok(waited?),

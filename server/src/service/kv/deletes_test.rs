@@ -58,7 +58,7 @@ async fn ff07_deletes_do_not_wait_behind_puts_that_wait_for_space() {
             let holding = vmemkv_secure::Holding::new(&node.buffers, Arc::default());
             let caller = Caller { node: Arc::clone(&node), deadline, access, holding };
             let (out, mut answers) = mpsc::channel(1);
-            batch_put::begin(caller, frame, out).await.unwrap().await;
+            batch_put::begin(caller, frame, 1, out).await.unwrap().await;
             assert!(answers.recv().await.unwrap().unwrap().results[0].existed);
         }
     };

@@ -69,9 +69,9 @@ impl FrameWriter {
     }
 
     /// Waits for something, unless the caller leaves first.
-    pub(super) async fn unless_gone(&self, wait: impl Future<Output = ()>) -> Result<(), Gone> {
+    pub(super) async fn unless_gone<T>(&self, wait: impl Future<Output = T>) -> Result<T, Gone> {
         tokio::select! {
-            () = wait => Ok(()),
+            waited = wait => Ok(waited),
             () = self.out.closed() => Err(Gone),
         }
     }

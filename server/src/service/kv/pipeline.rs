@@ -16,22 +16,19 @@ use futures::{Stream, poll};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tonic::{Status, Streaming};
 use vmemkv_proto::ApiError;
-use vmemkv_secure::Role;
 use vmemkv_secure::unwind::{caught, feed, feed_frames};
 
 use super::caller::{Caller, Stop};
 
 /// A frame of a batch.
 pub(super) trait Frame: Send + Sync + 'static {
-    /// What its caller needs for its keys.
-    const ROLE: Role;
     /// Whether it stays in memory behind its first step, until it is answered.
     const IS_KEPT: bool;
 
     /// Refuses it as a whole, before anything is done with it.
     fn check(&self) -> Result<(), ApiError>;
-    /// One for each operation.
-    fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone + Send;
+    /// Waits for its first [portion](super::portion); answers how many operations that has.
+    fn first_portion(&self, caller: &Caller) -> impl Future<Output = usize> + Send;
 }
 
 /// The answers of a stream, frame by frame.
@@ -59,8 +56,8 @@ impl<T> Stream for Ordered<T> {
     }
 }
 
-/// Answers each frame of a stream. `begin` is its first step, which may still refuse it, and returns the rest of it,
-/// which goes on beside the next frames.
+/// Answers each frame of a stream. `begin` is its first step, which is told the size of its first portion, may still refuse it,
+/// and returns the rest of it, which goes on beside the next frames.
 pub(super) fn answer_frames<Asked, Answer, Begin, First, Rest>(
     caller: Caller,
     frames: Streaming<Asked>,
@@ -69,7 +66,7 @@ pub(super) fn answer_frames<Asked, Answer, Begin, First, Rest>(
 where
     Asked: Frame,
     Answer: Send + 'static,
-    Begin: Fn(Caller, Asked, Sender<Result<Answer, Status>>) -> First + Send + 'static,
+    Begin: Fn(Caller, Asked, usize, Sender<Result<Answer, Status>>) -> First + Send + 'static,
     First: Future<Output = Result<Rest, Stop>> + Send + 'static,
     Rest: Future<Output = ()> + Send + 'static,
 {
@@ -86,7 +83,7 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
 ) where
     Asked: Frame,
     Answer: Send + 'static,
-    Begin: Fn(Caller, Asked, Sender<Result<Answer, Status>>) -> First + Send + 'static,
+    Begin: Fn(Caller, Asked, usize, Sender<Result<Answer, Status>>) -> First + Send + 'static,
     First: Future<Output = Result<Rest, Stop>> + Send + 'static,
     Rest: Future<Output = ()> + Send + 'static,
 {
@@ -123,15 +120,15 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
         }
         let admitted = match checked {
             // The frames behind it wait in the transport meanwhile.
-            Ok(()) => caller.while_listening(&order, pace(&caller, &frame)).await,
+            Ok(()) => caller.while_listening(&order, frame.first_portion(&caller)).await,
             Err(error) => Err(error.into()),
         };
-        match admitted {
-            Ok(()) => {}
+        let portion = match admitted {
+            Ok(portion) => portion,
             Err(Stop::Gone) => return caller.count_gone(),
             Err(Stop::Failed(error)) => return caller.fail(&out, &error).await,
-        }
-        let first = begin(caller.clone(), frame, out.clone());
+        };
+        let first = begin(caller.clone(), frame, portion, out.clone());
         match caught(first).await {
             Ok(Ok(rest)) => {
                 let (node, held) = (Arc::clone(&caller.node), Asked::IS_KEPT.then_some(held));
@@ -151,12 +148,4 @@ async fn read_frames<Asked, Answer, Begin, First, Rest>(
             Err(error) => return drop(out.send(Err(error.into())).await),
         }
     }
-}
-
-/// Waits until the caller's token, and the prefixes of the keys, are good for a frame.
-async fn pace<F: Frame>(caller: &Caller, frame: &F) {
-    caller.access.pace(frame.keys().len()).await;
-    // Who may not have a key uses up nothing of those who may.
-    let allowed = frame.keys().filter(|key| caller.access.key(F::ROLE, key).is_ok());
-    caller.node.rates.frame(&allowed).wait().await;
 }

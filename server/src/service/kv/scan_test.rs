@@ -96,7 +96,7 @@ async fn ff43_a_deadline_of_a_millisecond_ends_a_long_frame() {
     let operations = (0..4096).map(put).collect();
     let frame = v1::BatchPutRequest { operations, ..Default::default() };
     let (out, _answers) = mpsc::channel(1);
-    let begun = batch_put::begin(hasty(&node), frame, out).await;
+    let begun = batch_put::begin(hasty(&node), frame, 4096, out).await;
     let Err(Stop::Failed(error)) = begun else { panic!("it was done to its end") };
     assert_eq!(error.kind, ErrorKind::DeadlineExceeded);
     assert!(node.engine().unwrap().stats().counters.puts < 4096);
