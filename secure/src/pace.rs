@@ -5,7 +5,7 @@
 //! Who is refused, or gives up waiting, has taken nothing: else retries alone could use up the rate.
 
 use std::num::NonZeroU32;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use vmemkv_proto::{ApiError, ErrorKind};
@@ -23,7 +23,8 @@ static THROTTLED: AtomicU64 = AtomicU64::new(0);
 pub struct Pace {
     /// Whose it is, for refusals.
     owner: String,
-    per_s: NonZeroU32,
+    /// Never 0. Orders nothing.
+    per_s: AtomicU32,
     began: Instant,
     /// The time, after `began`, at which all that has passed is paid for. Orders nothing.
     paid_ns: AtomicU64,
@@ -32,7 +33,7 @@ pub struct Pace {
 impl Pace {
     /// One at which nothing has passed yet. `owner` begins the sentence of a refusal.
     pub fn new(owner: String, per_s: NonZeroU32) -> Self {
-        Self { owner, per_s, began: Instant::now(), paid_ns: AtomicU64::new(0) }
+        Self { owner, per_s: per_s.get().into(), began: Instant::now(), paid_ns: AtomicU64::new(0) }
     }
 
     /// How many calls and portions of frames the rates of this process have held up or refused.
@@ -40,22 +41,28 @@ impl Pace {
         THROTTLED.load(Ordering::Relaxed)
     }
 
-    /// Operations a second.
-    pub(crate) fn per_s(&self) -> NonZeroU32 {
-        self.per_s
+    /// Another rate, for the turns that are taken from now on.
+    pub(crate) fn set_per_s(&self, per_s: NonZeroU32) {
+        self.per_s.store(per_s.get(), Ordering::Relaxed);
+    }
+
+    fn per_s(&self) -> u64 {
+        self.per_s.load(Ordering::Relaxed).into()
     }
 
     /// The turn of a single call. If that is more than a second away: RESOURCE_EXHAUSTED, with the time after which
     /// to try again.
     pub fn call(&self) -> Result<Turn<'_>, ApiError> {
-        let wait = self.take(self.now_ns(), 1, PATIENCE_NS).map_err(|left| {
+        let cost_ns = self.cost_ns(1);
+        let wait = self.take(self.now_ns(), cost_ns, PATIENCE_NS).map_err(|left| {
             THROTTLED.fetch_add(1, Ordering::Relaxed);
-            let message = format!("{} is good for {} operations a second", self.owner, self.per_s);
+            let message =
+                format!("{} is good for {} operations a second", self.owner, self.per_s());
             ApiError::new(ErrorKind::ResourceExhausted, message)
                 .with_not_applied()
                 .with_retry_after_ms(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1))
         })?;
-        Ok(self.turn(1, wait))
+        Ok(self.turn(cost_ns, wait))
     }
 
     /// How many operations of a frame to take a turn for: all that may pass now, or so few that others, and the frame's
@@ -67,25 +74,26 @@ impl Pace {
     fn portion_at(&self, now_ns: u64) -> usize {
         let saved_ns = now_ns.saturating_sub(self.paid_ns.load(Ordering::Relaxed));
         let worth_ns = saved_ns.clamp(PORTION_NS, SECOND_NS);
-        (worth_ns * u64::from(self.per_s.get()) / SECOND_NS).max(1) as usize
+        (worth_ns * self.per_s() / SECOND_NS).max(1) as usize
     }
 
     /// The turn of so many operations of a stream, however far away it is.
     pub fn frame(&self, operations: usize) -> Turn<'_> {
-        let (Ok(wait) | Err(wait)) = self.take(self.now_ns(), operations as u64, u64::MAX);
-        self.turn(operations as u64, wait)
+        let cost_ns = self.cost_ns(operations as u64);
+        let (Ok(wait) | Err(wait)) = self.take(self.now_ns(), cost_ns, u64::MAX);
+        self.turn(cost_ns, wait)
     }
 
-    fn turn(&self, operations: u64, wait: Duration) -> Turn<'_> {
+    fn turn(&self, cost_ns: u64, wait: Duration) -> Turn<'_> {
         let at = (!wait.is_zero()).then(|| {
             THROTTLED.fetch_add(1, Ordering::Relaxed);
             tokio::time::Instant::now() + wait
         });
-        Turn { pace: self, operations, at }
+        Turn { pace: self, cost_ns, at }
     }
 
     fn cost_ns(&self, operations: u64) -> u64 {
-        operations.saturating_mul(SECOND_NS) / u64::from(self.per_s.get())
+        operations.saturating_mul(SECOND_NS) / self.per_s()
     }
 
     /// A second later than it is, so that the first second's worth passes at once.
@@ -95,8 +103,7 @@ impl Pace {
     }
 
     /// How long to wait for a place; refused, and not taken, beyond `patience_ns`.
-    fn take(&self, now_ns: u64, operations: u64, patience_ns: u64) -> Result<Duration, Duration> {
-        let cost_ns = self.cost_ns(operations);
+    fn take(&self, now_ns: u64, cost_ns: u64, patience_ns: u64) -> Result<Duration, Duration> {
         let mut paid_ns = self.paid_ns.load(Ordering::Relaxed);
         loop {
             let from_ns = paid_ns.max(now_ns.saturating_sub(SECOND_NS));
@@ -117,7 +124,7 @@ impl Pace {
 #[must_use]
 pub struct Turn<'a> {
     pace: &'a Pace,
-    operations: u64,
+    cost_ns: u64,
     /// None: now.
     at: Option<tokio::time::Instant>,
 }
@@ -139,15 +146,15 @@ impl Turn<'_> {
             tokio::time::sleep_until(last).await;
         }
         for turn in turns {
-            turn.operations = 0;
+            turn.cost_ns = 0;
         }
     }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        if self.operations > 0 {
-            self.pace.paid_ns.fetch_sub(self.pace.cost_ns(self.operations), Ordering::Relaxed);
+        if self.cost_ns > 0 {
+            self.pace.paid_ns.fetch_sub(self.cost_ns, Ordering::Relaxed);
         }
     }
 }
@@ -166,7 +173,7 @@ mod tests {
         let (mut passed, mut waited) = (0, 0);
         // Somebody who asks every millisecond, for ten seconds.
         for now_ms in 1000..11_000 {
-            match pace.take(now_ms * 1_000_000, 1, 0) {
+            match pace.take(now_ms * 1_000_000, pace.cost_ns(1), 0) {
                 Ok(wait) => {
                     assert!(wait.is_zero());
                     passed += 1;
@@ -177,7 +184,8 @@ mod tests {
         assert!((1095..=1101).contains(&passed), "{passed}");
         assert_eq!(passed + waited, 10_000);
         // And after a rest a second's worth again, not all that was missed.
-        let rested = (0..1000).filter(|_| pace.take(100 * SECOND_NS, 1, 0).is_ok()).count();
+        let rested =
+            (0..1000).filter(|_| pace.take(100 * SECOND_NS, pace.cost_ns(1), 0).is_ok()).count();
         assert!((100..=101).contains(&rested), "{rested}");
     }
 
@@ -185,13 +193,13 @@ mod tests {
     fn what_is_large_passes_and_others_pay() {
         let pace = pace(10);
         let now = SECOND_NS;
-        assert_eq!(pace.take(now, 4096, u64::MAX), Ok(Duration::ZERO));
-        let wait = pace.take(now, 1, u64::MAX).unwrap();
+        assert_eq!(pace.take(now, pace.cost_ns(4096), u64::MAX), Ok(Duration::ZERO));
+        let wait = pace.take(now, pace.cost_ns(1), u64::MAX).unwrap();
         assert!(wait > Duration::from_secs(408) && wait < Duration::from_secs(410), "{wait:?}");
-        let refused = pace.take(now, 1, PATIENCE_NS).unwrap_err();
+        let refused = pace.take(now, pace.cost_ns(1), PATIENCE_NS).unwrap_err();
         assert!(refused > Duration::from_secs(407), "{refused:?}");
         // Who was refused has taken nothing.
-        assert_eq!(pace.take(now, 1, PATIENCE_NS).unwrap_err(), refused);
+        assert_eq!(pace.take(now, pace.cost_ns(1), PATIENCE_NS).unwrap_err(), refused);
     }
 
     #[test]
@@ -199,7 +207,7 @@ mod tests {
         let (fast, slow, now_ns) = (pace(6400), pace(1), 100 * SECOND_NS);
         for (taken, portion) in [(0, 6400), (6000, 400), (10_000, 100)] {
             for pace in [&fast, &slow] {
-                pace.take(now_ns, taken, u64::MAX).unwrap();
+                pace.take(now_ns, pace.cost_ns(taken), u64::MAX).unwrap();
             }
             assert_eq!((fast.portion_at(now_ns), slow.portion_at(now_ns)), (portion, 1));
         }

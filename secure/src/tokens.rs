@@ -93,7 +93,12 @@ impl Tokens {
         let new: Vec<_> = known
             .into_iter()
             .map(|known| match before(&known.sum) {
-                Some(holder) if holder.is(&known) => Arc::clone(holder),
+                Some(holder) if holder.is(&known) => {
+                    if let Some((pace, per_s)) = holder.pace.as_ref().zip(known.operations_per_s) {
+                        pace.set_per_s(per_s);
+                    }
+                    Arc::clone(holder)
+                }
                 _ => Holder::new(known),
             })
             .collect();
@@ -153,12 +158,11 @@ impl Holder {
         Arc::new(Self { name, sum, grants, rights, pace, ended: watch::Sender::new(None) })
     }
 
-    /// Whether nothing has changed.
+    /// Whether nothing has changed, but for how high its rate is: that ends no stream.
     fn is(&self, known: &Known) -> bool {
-        let operations_per_s = self.pace.as_ref().map(Pace::per_s);
         self.name == known.name
             && self.grants == known.grants
-            && operations_per_s == known.operations_per_s
+            && self.pace.is_some() == known.operations_per_s.is_some()
     }
 
     /// Whether it is one of the cluster's own processes.

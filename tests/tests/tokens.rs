@@ -372,6 +372,7 @@ async fn a_batch_that_is_worth_more_time_than_its_client_waits_is_slowed_and_don
     let slow = tokens.make(&["slow", "--role", "write", "--operations-per-s", "100"])?;
     let slowest = tokens.make(&["slowest", "--role", "write", "--operations-per-s", "1"])?;
     let free = tokens.make(&["free", "--role", "write"])?;
+    let raised = tokens.make(&["raised", "--role", "write", "--operations-per-s", "2"])?;
     tokens.write()?;
     let rate = |prefix| {
         format!("[[server.limits.prefixes]]\nprefix = '{prefix}'\noperations_per_s = 100\n")
@@ -400,9 +401,20 @@ async fn a_batch_that_is_worth_more_time_than_its_client_waits_is_slowed_and_don
     let ways = [('a', &slow, false), ('b', &slow, true), ('c', &free, false), ('d', &free, true)];
     futures::future::try_join_all(ways.map(&check)).await?;
 
-    // A router that stops does not wait for the rate, and says what it has left undone.
+    // A higher rate holds for a frame that is under way.
     let frame = v1::BatchPutRequest { operations: vec![put("e"); 4000], ..Default::default() };
     let mut kv = KvClient::new(channel(&dev.router).await?);
+    let mut answers = kv.batch_put(asks(&raised, iter([frame.clone()]))).await?.into_inner();
+    for entry in &mut tokens.entries {
+        *entry = entry.replace("operations_per_s = 2\n", "operations_per_s = 9000\n");
+    }
+    tokens.write()?;
+    let began = Instant::now();
+    while !answers.message().await?.context("no last answer")?.done {
+        ensure!(began.elapsed() < PATIENCE, "it has the old rate");
+    }
+
+    // A router that stops does not wait for the rate, and says what it has left undone.
     let mut answers = kv.batch_put(asks(&slowest, iter([frame]))).await?.into_inner();
     let mut last = answers.message().await?.context("no answer")?;
     dev.signal(libc::SIGTERM);
