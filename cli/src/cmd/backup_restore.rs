@@ -51,7 +51,7 @@ pub(super) async fn run(args: &RestoreArgs, context: &Context) -> Result {
     if first.next().await.transpose().map_err(client_failure)?.is_some() {
         return Err(Failure::failed("the cluster has keys: a backup is restored to an empty one"));
     }
-    let mut progress = Progress::start("restore", context.output, None);
+    let mut progress = Progress::of_entries("restore", context.output);
     let mut sum = BackupSum::default();
     for node in &map.nodes {
         let shards = map.shards.iter().filter(|shard| shard.node_id == node.node_id);
@@ -140,9 +140,7 @@ async fn write(
             break;
         }
         entries += 1;
-        if entries % 64 == 0 {
-            progress.update(0, sum.all().count + entries);
-        }
+        progress.update(0, sum.all().count + entries);
     }
     // Ends the reader, which has the directory open.
     drop(results);

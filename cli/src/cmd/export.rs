@@ -183,9 +183,7 @@ async fn write<W: Write>(
         tally.entries += 1;
         tally.bytes += bytes;
         tally.expire += u64::from(expiry_ms > 0 && !args.format.format.has_expiry());
-        if tally.entries.is_multiple_of(64) {
-            progress.update(tally.bytes, tally.entries);
-        }
+        progress.update(tally.bytes, tally.entries);
     }
 }
 

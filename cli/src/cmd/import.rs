@@ -232,9 +232,7 @@ async fn send(
         }
         tally.entries += 1;
         tally.next = position.next;
-        if tally.entries.is_multiple_of(64) {
-            progress.update(tally.next.offset, tally.entries);
-        }
+        progress.update(tally.next.offset, tally.entries);
         let Some(saver) = saver.as_mut() else { continue };
         if saver.saved.elapsed() < SAVE_EVERY {
             continue;

@@ -70,14 +70,16 @@ pub async fn run(command: Command, context: &Context) -> Result {
     let Some(timeout) = context.globals.timeout else { return work.await };
     tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
         let message = format!("not done within --timeout ({} ms)", timeout.as_millis());
-        let writes = matches!(
-            command,
-            Command::Put(_) | Command::Delete(_) | Command::Increment(_) | Command::Import(_)
-        );
-        let hint = if writes {
-            "what was stored is unknown, so read it back; or raise --timeout"
-        } else {
-            "the service may be busy or stopped; raise --timeout to wait longer"
+        let hint = match &command {
+            Command::Import(args) if args.file.is_file() => {
+                "a part may be stored; go on with --resume and a longer --timeout"
+            }
+            Command::Put(_) | Command::Delete(_) | Command::Increment(_) | Command::Import(_) => {
+                "what was stored is unknown, so read it back; or raise --timeout"
+            }
+            _ => {
+                "the service may be busy, stopped or held to a rate; raise --timeout to wait longer"
+            }
         };
         Err(Failure::failed(message).with_hint(hint))
     })

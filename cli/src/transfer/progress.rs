@@ -11,6 +11,9 @@ use crate::output::{Output, bytes_text};
 /// How often a line is printed where there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
+/// How often a bar is given new figures: they may come with every entry.
+const BAR_EVERY: Duration = Duration::from_millis(100);
+
 /// How far a transfer has come.
 #[derive(Debug)]
 pub struct Progress {
@@ -18,6 +21,7 @@ pub struct Progress {
     output: Output,
     bar: Option<ProgressBar>,
     total: Option<u64>,
+    counts_bytes: bool,
     started: Instant,
     printed: Instant,
 }
@@ -41,31 +45,44 @@ impl Progress {
             bar.with_prefix(what)
         });
         let now = Instant::now();
-        Self { what, output, bar, total, started: now, printed: now }
+        Self { what, output, bar, total, counts_bytes: true, started: now, printed: now }
+    }
+
+    /// Begins one that counts no bytes.
+    pub fn of_entries(what: &'static str, output: Output) -> Self {
+        let mut progress = Self::start(what, output, None);
+        progress.counts_bytes = false;
+        if let (Some(bar), Ok(style)) =
+            (&progress.bar, ProgressStyle::with_template("{prefix} {spinner} {msg}"))
+        {
+            bar.set_style(style);
+        }
+        progress
     }
 
     /// So many bytes and entries are done.
     pub fn update(&mut self, bytes: u64, entries: u64) {
+        if self.printed.elapsed() < if self.bar.is_some() { BAR_EVERY } else { LINE_EVERY } {
+            return;
+        }
+        self.printed = Instant::now();
         if let Some(bar) = &self.bar {
             bar.set_position(bytes);
             bar.set_message(format!("{entries} entries"));
             return;
         }
-        if self.printed.elapsed() < LINE_EVERY {
-            return;
-        }
-        self.printed = Instant::now();
         let done = match self.total {
             Some(total) if total > 0 => format!(
-                "{} of {} ({} %)",
+                "{} of {} ({} %), ",
                 bytes_text(bytes),
                 bytes_text(total),
                 bytes * 100 / total
             ),
-            _ => bytes_text(bytes),
+            _ if self.counts_bytes => format!("{}, ", bytes_text(bytes)),
+            _ => String::new(),
         };
         let seconds = self.seconds();
-        self.output.note(format!("{}: {done}, {entries} entries, {seconds:.0} s", self.what));
+        self.output.note(format!("{}: {done}{entries} entries, {seconds:.0} s", self.what));
     }
 
     /// Since the beginning.
