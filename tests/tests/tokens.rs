@@ -356,9 +356,14 @@ async fn a_token_is_good_for_so_many_operations_a_second() -> Result<()> {
             async move { code(kv.get(asks(token, get("k"))).await) }
         });
         let codes = futures::future::join_all(calls).await;
-        let refused = codes.iter().filter(|code| **code == Some(Code::ResourceExhausted)).count();
-        ensure!((PER_S..4 * PER_S).contains(&refused), "{refused} of {} were refused", 4 * PER_S);
+        let passed = codes.iter().filter(|code| code.is_none()).count();
+        let earned = PER_S + PER_S * began.elapsed().as_millis() as usize / 1000;
+        ensure!(passed > 0 && answered + passed <= earned + 1, "{passed} more, of {earned} in all");
         ensure!(codes.iter().all(|code| code.is_none() || *code == Some(Code::ResourceExhausted)));
+
+        // An atomic frame passes whole; this one is worth forty seconds.
+        written(&mut kv, token, &vec!["k"; 40 * PER_S], true).await?;
+        ensure!(code(kv.get(asks(token, get("k"))).await) == Some(Code::ResourceExhausted));
     }
     Ok(())
 }
