@@ -112,9 +112,22 @@ async fn put_and_delete(client: &Client, key: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn m23_writes_of_a_key_keep_their_order_while_it_moves() -> Result<()> {
+    order_is_kept("").await
+}
+
+/// At this rate a frame takes seconds, so that its shard leaves between two of its portions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_under_a_rate_keep_their_order_while_their_key_moves() -> Result<()> {
+    let rate =
+        |key| format!("[[server.limits.prefixes]]\nprefix = '{key}'\noperations_per_s = 50\n");
+    order_is_kept(&(rate("routed") + &rate("proxied"))).await
+}
+
+async fn order_is_kept(server_config: &str) -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
     let mut random = StdRng::seed_from_u64(seed());
+    std::fs::write(folder.path().join(Pair::SERVER_CONFIG), server_config)?;
     let pair = Pair::start(VMEMKV, folder.path(), &[], [&[], &[]])?;
     let client = pair.client().await?;
     let proxied = Client::builder().address(pair.address()).through_proxy().connect().await?;
