@@ -1,13 +1,13 @@
 //! What a command works with: the global flags, the output, and ways to the service.
 //!
 //! Invariants: a service that cannot be reached is said at once, with what to do; every call has a
-//! deadline unless it is a job or a stream without `--timeout`.
+//! deadline unless it is a job or a stream without `--timeout`, and those end when their peer is gone.
 
 use std::error::Error as _;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tonic::Request;
-use tonic::transport::Endpoint;
 use vmemkv_client::Client;
 use vmemkv_proto::limits::MAX_MESSAGE_BYTES;
 use vmemkv_proto::v1::admin_client::AdminClient;
@@ -36,13 +36,24 @@ pub struct Context {
     pub globals: Globals,
     /// Where results go.
     pub output: Output,
+    at_timeout: Arc<Mutex<Option<Failure>>>,
 }
 
 impl Context {
     /// The context of a command with these flags.
     pub fn new(globals: Globals) -> Self {
         let output = Output::new(globals.json);
-        Self { globals, output }
+        Self { globals, output, at_timeout: Arc::default() }
+    }
+
+    /// What to say if `--timeout` ends the command from now on: how far it has come, and what goes on without it.
+    pub fn say_at_timeout(&self, failure: Failure) {
+        *self.at_timeout.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
+    }
+
+    /// What was [left to say](Self::say_at_timeout) last.
+    pub fn said_at_timeout(&self) -> Option<Failure> {
+        self.at_timeout.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// How long one call may take.
@@ -92,10 +103,9 @@ impl Context {
 
     /// A connection to `address`.
     pub async fn channel_to(&self, address: &str) -> Result<Channel> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        let endpoint = peer::endpoint(address)
             .map_err(|_| Failure::usage(format!("{address:?} is not HOST:PORT")))?
-            .connect_timeout(CONNECT_TIMEOUT.min(self.call_timeout()))
-            .tcp_nodelay(true);
+            .connect_timeout(CONNECT_TIMEOUT.min(self.call_timeout()));
         let wire = self.wire()?;
         let unreachable = |reason: String| {
             let hint = if reason.contains("certificate") || reason.contains("corrupt message") {
@@ -140,9 +150,9 @@ impl Context {
             .with_hint(hint)
     }
 
-    /// The data service at the address given.
-    pub async fn kv(&self) -> Result<KvClient<Channel>> {
-        Ok(kv_on(self.channel().await?))
+    /// Who answers on a connection.
+    pub async fn info(&self, channel: Channel) -> Result<v1::GetInfoResponse> {
+        Ok(kv_on(channel).get_info(self.call(v1::GetInfoRequest {})).await?.into_inner())
     }
 
     /// The cluster's administration at the address given.

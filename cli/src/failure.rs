@@ -105,6 +105,13 @@ impl Failure {
         self
     }
 
+    /// What to do then, behind what mends the cause.
+    #[must_use]
+    pub fn and_hint(mut self, hint: impl Into<String>) -> Self {
+        let first = self.hint.take().map(|first| first + "; ").unwrap_or_default();
+        self.with_hint(first + &hint.into())
+    }
+
     /// The operation that it is about, which scripts may want to follow.
     #[must_use]
     pub fn of_operation(mut self, operation_id: u64) -> Self {
@@ -241,7 +248,8 @@ mod tests {
         assert_eq!(json["error"]["hint"], "do this");
         assert_eq!(json["exit"], 1);
         assert!(json["error"].get("operation_id").is_none());
-        let failure = failure.of_operation(7);
+        let failure = failure.of_operation(7).and_hint("then that");
+        assert_eq!(failure.to_text(), "error: two lines; do this; then that");
         let json: serde_json::Value = serde_json::from_str(&failure.to_json()).unwrap();
         assert_eq!(json["error"]["operation_id"], 7);
     }

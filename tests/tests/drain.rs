@@ -127,6 +127,22 @@ async fn a_drain_survives_kill_9_of_any_process() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn who_stops_waiting_is_told_what_goes_on() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let mut pair = Pair::start(VMEMKV, folder.path(), &[], [&[], &[]])?;
+    let shard = pair.command(&["shard", "list"])?["shards"][0]["shard_id"].to_string();
+    pair.command(&["put", "key", "value"])?;
+    pair.servers[0].end()?;
+    let node = pair.nodes[0].to_string();
+    for order in [&["shard", "split", &shard, "--at", "m"][..], &["node", "drain", &node]] {
+        let told = pair.command(&[order, &["--timeout", "3s"]].concat()).unwrap_err().to_string();
+        ensure!(told.contains("TIMEOUT") && told.contains("goes on"), "{told}");
+    }
+    Ok(())
+}
+
 /// A node is lost with what it had: the rest of the keys is served all the time, its own begin empty, and
 /// the lost one, found again, is not let in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,11 +3,10 @@
 //! Invariants: FILE appears, whole and synced, when the export is done; until then it is FILE.partial,
 //! which `--resume` cuts back to its last whole record and goes on behind.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::fs::{self, OpenOptions};
+use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
 
-use bytes::Bytes;
 use clap::Args;
 use futures::TryStreamExt as _;
 use vmemkv_client::KeyRange;
@@ -18,12 +17,16 @@ use crate::output::bytes_text;
 use crate::process::EndSignals;
 use crate::range::RangeArgs;
 use crate::transfer::{
-    FormatArgs, Progress, RecordWriter, Records, Start, WriteError, expiry_ms, sync_parent,
+    FormatArgs, Origin, PartialFile, Progress, RecordWriter, WriteError, expiry_ms, write_failure,
 };
+
+/// What is written to the output at once.
+const BUFFER_BYTES: usize = 256 << 10;
 
 const EXAMPLES: &str = "\
 Writes to FILE.partial and renames it when it is complete. `--resume` goes on with a FILE.partial that
-an interrupted export has left (with the same flags). Writes that run meanwhile are in the file or not.
+an interrupted export has left; FILE.vmemkv-export says of which cluster, keys and format it is, and
+others are refused. Writes that run meanwhile are in the file or not.
 Data that is not UTF-8 needs --encoding hex or base64. Of a key that expires JSON lines say when, as
 \"expiry_ms\" (milliseconds since 1970); CSV and TSV do not: after an import it stays.
 
@@ -67,8 +70,12 @@ struct Tally {
 pub async fn run(args: &ExportArgs, context: &Context) -> Result {
     args.format.check()?;
     let range = args.range.to_range(args.format.encoding)?;
-    let to_stdout = args.file.as_os_str() == "-";
-    let special = fs::metadata(&args.file).is_ok_and(|metadata| !metadata.is_file());
+    let to_stdout = matches!(args.file.to_str(), Some("-" | "/dev/stdout" | "/dev/fd/1"));
+    // A file behind a descriptor is the shell's: it is not replaced.
+    let is_descriptor =
+        ["/dev/stderr", "/dev/fd", "/proc"].iter().any(|it| args.file.starts_with(it));
+    let special =
+        is_descriptor || fs::metadata(&args.file).is_ok_and(|metadata| !metadata.is_file());
     if args.resume && (to_stdout || special) {
         return Err(Failure::usage("only an export to a file can be resumed"));
     }
@@ -78,14 +85,14 @@ pub async fn run(args: &ExportArgs, context: &Context) -> Result {
         let output: Box<dyn Write + Send> = if to_stdout {
             Box::new(io::stdout())
         } else {
-            let file = OpenOptions::new().write(true).open(&args.file);
-            Box::new(file.map_err(|error| failure_on(&args.file, &error))?)
+            let file = OpenOptions::new().write(true).append(is_descriptor).open(&args.file);
+            Box::new(file.map_err(|error| write_failure(&args.file, &error))?)
         };
         let mut writer =
-            RecordWriter::new(BufWriter::with_capacity(256 << 10, output), args.format);
-        writer.header().map_err(|error| failure_on(&args.file, &error))?;
+            RecordWriter::new(BufWriter::with_capacity(BUFFER_BYTES, output), args.format);
+        writer.header().map_err(|error| write_failure(&args.file, &error))?;
         write(args, context, range, &mut writer, &mut tally, &mut progress).await?;
-        writer.flush().map_err(|error| failure_on(&args.file, &error))?;
+        writer.flush().map_err(|error| write_failure(&args.file, &error))?;
     } else {
         to_file(args, context, range, &mut tally, &mut progress).await?;
     }
@@ -107,45 +114,33 @@ async fn to_file(
     tally: &mut Tally,
     progress: &mut Progress,
 ) -> Result {
-    let mut name = args.file.clone().into_os_string();
-    name.push(".partial");
-    let partial = PathBuf::from(name);
-    let failure = |error: io::Error| failure_on(&partial, &error);
-    let left = if args.resume { left_by(&partial, args.format)? } else { None };
-    let (file, header_is_due) = match left {
+    let cluster_id = context.info(context.channel().await?).await?.cluster_id;
+    let origin = Origin::new(cluster_id, &range, args.format);
+    let partial = PartialFile::open(&args.file)?;
+    let failure = |error: io::Error| write_failure(partial.path(), &error);
+    let left = if args.resume { partial.left(&origin, &range, args.format)? } else { None };
+    partial.begin(&origin, left.as_ref())?;
+    let mut writer =
+        RecordWriter::new(BufWriter::with_capacity(BUFFER_BYTES, partial.output()), args.format);
+    match left {
         Some(left) => {
-            if !range.contains(&left.last_key) {
-                let shown = partial.display();
-                return Err(Failure::failed(format!("{shown} is of an export of another range"))
-                    .with_hint("export without --resume to start over"));
-            }
-            let file = OpenOptions::new().append(true).open(&partial).map_err(failure)?;
-            file.set_len(left.end).map_err(failure)?;
             tally.skipped = left.entries;
-            let (_, end) = range.clone().into_wire();
-            range = KeyRange::new(after(&left.last_key).into(), end);
-            (file, false)
+            range = KeyRange::new(after(&left.last_key).into(), range.into_wire().1);
         }
-        None => (File::create(&partial).map_err(failure)?, true),
-    };
-    let mut writer = RecordWriter::new(BufWriter::with_capacity(256 << 10, file), args.format);
-    if header_is_due {
-        writer.header().map_err(failure)?;
+        None => writer.header().map_err(failure)?,
     }
+    let resume = format!("{} is incomplete; --resume goes on with it", partial.path().display());
+    context.say_at_timeout(Failure::timed_out("not done within --timeout").with_hint(&resume));
     let written = write(args, context, range, &mut writer, tally, progress).await;
-    writer.flush().map_err(failure)?;
-    if let Err(failure) = written {
-        if tally.is_unwritable {
-            fs::remove_file(&partial).map_err(|error| failure_on(&partial, &error))?;
-            return Err(failure);
+    let written = written.and(writer.flush().map_err(failure));
+    drop(writer);
+    match written {
+        Ok(()) => partial.finish(),
+        Err(failure) if tally.is_unwritable || tally.skipped + tally.entries == 0 => {
+            partial.discard().and(Err(failure))
         }
-        let hint = format!("{} is incomplete; --resume goes on with it", partial.display());
-        return Err(failure.with_hint(hint));
+        Err(failure) => Err(failure.and_hint(resume)),
     }
-    let file = writer.into_output().into_inner().map_err(|error| failure(error.into_error()))?;
-    file.sync_all().map_err(failure)?;
-    fs::rename(&partial, &args.file).map_err(failure)?;
-    sync_parent(&args.file).map_err(failure)
 }
 
 async fn write<W: Write>(
@@ -178,7 +173,7 @@ async fn write<W: Write>(
                 tally.is_unwritable = true;
                 Failure::failed(reason)
             }
-            WriteError::Io(error) => failure_on(&args.file, &error),
+            WriteError::Io(error) => write_failure(&args.file, &error),
         })?;
         tally.entries += 1;
         tally.bytes += bytes;
@@ -187,41 +182,9 @@ async fn write<W: Write>(
     }
 }
 
-/// What an interrupted export has left.
-struct Left {
-    last_key: Bytes,
-    end: u64,
-    entries: u64,
-}
-
-/// Reads a partial file up to its last whole record.
-fn left_by(partial: &Path, format: FormatArgs) -> Result<Option<Left>> {
-    let file = match File::open(partial) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failure_on(partial, &error)),
-    };
-    let mut records = Records::new(BufReader::new(file), format, Start::default());
-    let mut left = None;
-    let mut entries = 0;
-    // A record that cannot be read is where the interruption cut the file.
-    while let Ok(Some(record)) = records.next_record() {
-        if !record.terminated {
-            break;
-        }
-        entries += 1;
-        left = Some(Left { last_key: record.key, end: record.end, entries });
-    }
-    Ok(left)
-}
-
 /// The first key behind `key`.
 fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
-}
-
-fn failure_on(path: &Path, error: &io::Error) -> Failure {
-    Failure::io(format!("write {}", path.display()), error)
 }
 
 fn report(context: &Context, to_stdout: bool, tally: &Tally, seconds: f64) -> Result {
@@ -241,25 +204,4 @@ fn report(context: &Context, to_stdout: bool, tally: &Tally, seconds: f64) -> Re
         return Ok(());
     }
     context.output.line(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_partial_file_is_cut_back_to_its_last_whole_record() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("out.partial");
-        assert!(left_by(&path, FormatArgs::default()).unwrap().is_none());
-        let whole = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n";
-        for cut in ["", "{\"key\":\"c\",\"val", "{\"key\":\"c\",\"value\":\"3\"}", "\0\0\0"] {
-            fs::write(&path, format!("{whole}{cut}")).unwrap();
-            let left = left_by(&path, FormatArgs::default()).unwrap().unwrap();
-            assert_eq!(left.last_key, "b", "{cut}");
-            assert_eq!((left.end, left.entries), (whole.len() as u64, 2), "{cut}");
-        }
-        fs::write(&path, "{\"key\":\"c\"").unwrap();
-        assert!(left_by(&path, FormatArgs::default()).unwrap().is_none());
-    }
 }

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::StreamExt as _;
-use vmemkv_proto::v1::GetInfoRequest;
 
 use super::import_source::{Flow, Input, Opened, READ_BYTES, operations};
 use crate::context::{Context, client_failure};
@@ -36,7 +35,7 @@ If the import is interrupted, `--resume` goes on where it stopped: a small state
 (FILE.vmemkv-import) says how much is stored. A FILE that has changed since is refused, and one
 that is written to while it is imported fails. Without `--resume` an import starts over.
 Of entries with the same key the last one wins. JSON lines may say when a key expires, as `export` does
-(\"expiry_ms\", in milliseconds since 1970): one that has expired by then is left out.
+(\"expiry_ms\", in milliseconds since 1970): one that has expired by then is left out, and replaces nothing.
 
 Examples:
   vmemkv import people.jsonl                        {\"key\": \"user:1\", \"value\": \"Ada\"}
@@ -179,13 +178,19 @@ async fn resume_point(
     context: &Context,
     input: Fingerprint,
 ) -> Result<ResumePoint> {
-    let info = context.kv().await?.get_info(context.call(GetInfoRequest {})).await?.into_inner();
+    let info = context.info(context.channel().await?).await?;
     let fresh = ResumePoint::new(input, &args.format, info.cluster_id);
     let path = args.resume_file.clone().unwrap_or_else(|| default_resume_file(&args.file));
     let file = ResumeFile::new(path);
     let shown = file.path().display();
+    if args.resume_file.is_some() && file.is_another_file() {
+        return Err(Failure::usage(format!(
+            "--resume-file: {shown} exists and is not a state file"
+        ))
+        .with_hint("name a new file; nothing was stored"));
+    }
     if !args.resume {
-        if matches!(file.load(), Ok(Some(_))) {
+        if matches!(file.load::<ResumePoint>(), Ok(Some(_))) {
             context.output.note(format!(
                 "note: {shown} was of an interrupted import; it is removed, starting over"
             ));
@@ -197,7 +202,9 @@ async fn resume_point(
         })?;
         return Ok(fresh);
     }
-    let Some(point) = file.load().map_err(Failure::failed)? else { return Ok(fresh) };
+    let Some(point) = file.load::<ResumePoint>().map_err(Failure::failed)? else {
+        return Ok(fresh);
+    };
     match point.differs_from(&fresh) {
         None => Ok(point),
         Some(reason) => Err(Failure::failed(format!("cannot resume from {shown}: {reason}"))
@@ -310,8 +317,8 @@ fn stopped(failure: Failure, tally: &Tally, saver: Option<&mut Saver>) -> Failur
     let mut failure = failure.and_also(format!("{stored} entries before it were stored"));
     if let Some(saver) = saver.filter(|_| stored > 0) {
         failure = match saver.save(tally) {
-            Ok(()) => failure.with_hint("run it again with --resume to go on from there"),
-            Err(error) => failure.with_hint(format!("it cannot be resumed ({error})")),
+            Ok(()) => failure.and_hint("run it again with --resume to go on from there"),
+            Err(error) => failure.and_hint(format!("it cannot be resumed ({error})")),
         };
     }
     failure

@@ -67,7 +67,9 @@ pub async fn run(command: Command, context: &Context) -> Result {
     flags.set_if("--traces", "traces.endpoint", context.globals.traces.clone());
     traces::start(&Loaded::traces_of_command(flags)?, "vmemkv-cli", None)?;
     let work = traces::command(&context.globals.command, run_client(&command, context));
-    let Some(timeout) = context.globals.timeout else { return work.await };
+    // For a watch the end of its time is no failure.
+    let timeout = context.globals.timeout.filter(|_| !matches!(command, Command::Watch(_)));
+    let Some(timeout) = timeout else { return work.await };
     tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
         let message = format!("not done within --timeout ({} ms)", timeout.as_millis());
         let hint = match &command {
@@ -81,7 +83,9 @@ pub async fn run(command: Command, context: &Context) -> Result {
                 "the service may be busy, stopped or held to a rate; raise --timeout to wait longer"
             }
         };
-        Err(Failure::failed(message).with_hint(hint))
+        Err(context
+            .said_at_timeout()
+            .unwrap_or_else(|| Failure::timed_out(message).with_hint(hint)))
     })
 }
 

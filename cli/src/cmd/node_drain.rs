@@ -67,10 +67,12 @@ pub(super) async fn run(args: &DrainArgs, context: &Context) -> Result {
 async fn wait(context: &Context, mut node: v1::Node) -> Result<v1::Node> {
     let node_id = node.node_id;
     let goes_on = format!("the drain goes on; `vmemkv node undrain {node_id}` ends it");
-    let began = Instant::now();
-    let mut answered = began;
+    let mut answered = Instant::now();
     let mut shown = None;
     loop {
+        let shards = count_text(node.shards, "shard");
+        let late = format!("node {node_id} is not drained in time: it has {shards}");
+        context.say_at_timeout(Failure::timed_out(late).with_hint(&goes_on));
         match look(context, node_id).await {
             Ok((now, left)) => {
                 answered = Instant::now();
@@ -89,11 +91,6 @@ async fn wait(context: &Context, mut node: v1::Node) -> Result<v1::Node> {
             }
             Err(_) if answered.elapsed() < PATIENCE => {}
             Err(failure) => return Err(failure.with_hint(goes_on)),
-        }
-        if context.globals.timeout.is_some_and(|limit| began.elapsed() >= limit) {
-            let shards = count_text(node.shards, "shard");
-            let message = format!("node {node_id} is not drained in time: it has {shards}");
-            return Err(Failure::timed_out(message).with_hint(goes_on));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

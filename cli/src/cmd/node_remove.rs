@@ -57,16 +57,14 @@ pub(super) async fn run(args: &RemoveArgs, context: &Context) -> Result {
 async fn wait(context: &Context, mut node: v1::Node) -> Result<v1::Node> {
     let node_id = node.node_id;
     let goes_on = format!("the removal goes on; `vmemkv node undrain {node_id}` ends it");
+    let late = Failure::timed_out(format!("node {node_id} is not removed in time"));
+    context.say_at_timeout(late.with_hint(&goes_on));
     let began = Instant::now();
     let (mut answered, mut told) = (began, None::<Instant>);
     while node.state() == v1::NodeState::Removing {
         if told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
             told = Some(Instant::now());
             context.output.note(line(&node, began.elapsed(), context.output.is_json()));
-        }
-        if context.globals.timeout.is_some_and(|limit| began.elapsed() >= limit) {
-            let message = format!("node {node_id} is not removed in time");
-            return Err(Failure::timed_out(message).with_hint(goes_on));
         }
         tokio::time::sleep(LOOK_EVERY).await;
         match list(context).await {

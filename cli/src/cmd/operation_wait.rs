@@ -45,6 +45,7 @@ async fn follow(
     let mut look = LOOK_AFTER;
     let mut shown = String::new();
     loop {
+        context.say_at_timeout(late(operation_id, limit, &waits));
         // No look takes longer than what is left: nobody answers then, in time.
         let left = limit.saturating_sub(began.elapsed()).max(LOOK_AFTER);
         let found = tokio::time::timeout(left, find(context, &mut admin, operation_id)).await;
@@ -72,16 +73,20 @@ async fn follow(
             }
         }
         if began.elapsed() >= limit {
-            let message = format!("operation {operation_id} has not ended within {limit:?}");
-            let failure = match waits.as_str() {
-                "" => Failure::timed_out(message),
-                reason => Failure::timed_out(format!("{message}; it waits: {reason}")),
-            };
-            return Err(failure.with_hint(goes_on(operation_id)));
+            return Err(late(operation_id, limit, &waits));
         }
         tokio::time::sleep(look.min(limit.saturating_sub(began.elapsed()))).await;
         look = (look * 2).min(LOOK_EVERY);
     }
+}
+
+/// The wait is over, the operation is not; `waits` is its reason, if it has one.
+fn late(operation_id: u64, limit: Duration, waits: &str) -> Failure {
+    let failure =
+        Failure::timed_out(format!("operation {operation_id} has not ended within {limit:?}"));
+    let failure =
+        if waits.is_empty() { failure } else { failure.and_also(format!("it waits: {waits}")) };
+    failure.with_hint(goes_on(operation_id)).of_operation(operation_id)
 }
 
 fn goes_on(operation_id: u64) -> String {

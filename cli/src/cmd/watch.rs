@@ -23,7 +23,7 @@ const KEEP_EVERY: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Prints put, the key and the value, or delete and the key, with tabs between them, from now on until it is
-interrupted. Then it says which token leads on from there.
+interrupted or --timeout is over. Then it says which token leads on from there.
 
 With --json the first line has the kind \"begin\": what is written after it is seen. Each line has a token, from
 which a later watch goes on; of a range in several shards some changes before it may come again.
@@ -53,6 +53,7 @@ pub struct WatchArgs {
 
 /// Runs the command.
 pub async fn run(args: &WatchArgs, context: &Context) -> Result {
+    let began = Instant::now();
     let range = args.range.to_range(args.encoding)?;
     let token = beginning(args)?;
     if range.is_empty() {
@@ -63,11 +64,12 @@ pub async fn run(args: &WatchArgs, context: &Context) -> Result {
     let changes = client.watch_from(range, token).await.map_err(client_failure)?;
     let lines = context.output.writer();
     let kept = args.keep.as_deref().map(|path| (path, Instant::now()));
-    let mut watch = Watch { args, json: context.output.is_json(), changes, lines, kept };
+    let mut watch =
+        Watch { args, json: context.output.is_json(), changes, lines, kept, stuck_at: None };
     let ended = {
         let time = async {
             match context.globals.timeout {
-                Some(time) => tokio::time::sleep(time).await,
+                Some(time) => tokio::time::sleep(time.saturating_sub(began.elapsed())).await,
                 None => std::future::pending().await,
             }
         };
@@ -115,6 +117,8 @@ struct Watch<'a> {
     lines: Lines,
     /// Where the token is kept, and when it was written last.
     kept: Option<(&'a Path, Instant)>,
+    /// The token before a change that could not be printed.
+    stuck_at: Option<Bytes>,
 }
 
 impl Watch<'_> {
@@ -124,6 +128,7 @@ impl Watch<'_> {
         }
         self.rest()?;
         loop {
+            let before = self.changes.token();
             let next = match self.changes.try_next().now_or_never() {
                 Some(next) => next,
                 None => {
@@ -132,7 +137,7 @@ impl Watch<'_> {
                 }
             };
             let Some(change) = next.map_err(client_failure)? else { return Ok(()) };
-            self.print(&change)?;
+            self.print(&change).inspect_err(|_| self.stuck_at = Some(before))?;
             if self.kept.is_some_and(|(_, last)| last.elapsed() > KEEP_EVERY) {
                 self.rest()?;
             }
@@ -160,7 +165,7 @@ impl Watch<'_> {
     }
 
     fn token(&self) -> String {
-        hex::encode(self.changes.token())
+        hex::encode(self.stuck_at.clone().unwrap_or_else(|| self.changes.token()))
     }
 
     /// Shows what was printed, then keeps the token.

@@ -7,6 +7,7 @@ mod delimited;
 mod expiry;
 mod format;
 mod jsonl;
+mod partial_file;
 mod progress;
 mod records;
 mod resume;
@@ -14,6 +15,7 @@ mod writer;
 
 pub use expiry::{expiry_ms, now_ms, put_options};
 pub use format::{Format, FormatArgs};
+pub use partial_file::{Left, Origin, PartialFile, write_failure};
 pub use progress::Progress;
 pub use records::{LineError, Record, Records, Start};
 pub(crate) use resume::Fingerprinting;

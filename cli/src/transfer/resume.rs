@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -15,6 +16,8 @@ use super::{FormatArgs, Start};
 
 /// Raised when the meaning of a field changes.
 const VERSION: u32 = 1;
+/// No state file is longer.
+const MAX_STATE_BYTES: u64 = 1 << 20;
 
 /// The bytes of an input, as far as one has to know to see that they are the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +88,7 @@ impl ResumePoint {
     }
 }
 
-/// The state file.
+/// The state file of an import or an export.
 #[derive(Clone, Debug)]
 pub struct ResumeFile(PathBuf);
 
@@ -101,8 +104,9 @@ impl ResumeFile {
     }
 
     /// What it says; none: there is no such file.
-    pub fn load(&self) -> Result<Option<ResumePoint>, String> {
-        let text = match fs::read_to_string(&self.0) {
+    pub fn load<T: DeserializeOwned>(&self) -> Result<Option<T>, String> {
+        let read = |file: File| io::read_to_string(file.take(MAX_STATE_BYTES));
+        let text = match File::open(&self.0).and_then(read) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(format!("cannot read {}: {error}", self.0.display())),
@@ -112,13 +116,18 @@ impl ResumeFile {
             .map_err(|error| format!("{} is not a state file: {error}", self.0.display()))
     }
 
+    /// Whether something else than the state of an import would be lost with it.
+    pub fn is_another_file(&self) -> bool {
+        fs::metadata(&self.0).is_ok_and(|there| {
+            !there.is_file() || (there.len() > 0 && self.load::<ResumePoint>().is_err())
+        })
+    }
+
     /// Replaces what it says, durably.
-    pub fn save(&self, point: &ResumePoint) -> io::Result<()> {
-        let mut name = self.0.clone().into_os_string();
-        name.push(".tmp");
-        let temporary = PathBuf::from(name);
+    pub fn save(&self, state: &impl Serialize) -> io::Result<()> {
+        let temporary = beside(&self.0, ".tmp");
         let mut file = File::create(&temporary)?;
-        file.write_all(&serde_json::to_vec(point)?)?;
+        file.write_all(&serde_json::to_vec(state)?)?;
         file.write_all(b"\n")?;
         file.sync_all()?;
         fs::rename(&temporary, &self.0)?;
@@ -150,8 +159,13 @@ fn is_absent(error: &io::Error) -> bool {
 
 /// The state file of an input: beside it.
 pub fn default_resume_file(input: &Path) -> PathBuf {
-    let mut name = input.as_os_str().to_owned();
-    name.push(".vmemkv-import");
+    beside(input, ".vmemkv-import")
+}
+
+/// A path with more at the end of its name.
+pub(super) fn beside(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
     PathBuf::from(name)
 }
 
@@ -202,7 +216,7 @@ mod tests {
     fn a_point_survives_its_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = ResumeFile::new(default_resume_file(&dir.path().join("in.jsonl")));
-        assert_eq!(file.load().unwrap(), None);
+        assert_eq!(file.load::<ResumePoint>().unwrap(), None);
         for offset in [3, 7] {
             let saved = ResumePoint { offset, lines: 2, entries: 1, ..point() };
             file.save(&saved).unwrap();
@@ -211,11 +225,11 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file is left");
         file.remove().unwrap();
         file.remove().unwrap();
-        assert_eq!(file.load().unwrap(), None);
+        assert_eq!(file.load::<ResumePoint>().unwrap(), None);
         ResumeFile::new(dir.path().join("no/such")).remove().unwrap();
         fs::write(file.path(), "{}").unwrap();
         ResumeFile::new(file.path().join("below")).remove().unwrap();
-        assert!(file.load().unwrap_err().contains("is not a state file"));
+        assert!(file.load::<ResumePoint>().unwrap_err().contains("is not a state file"));
     }
 
     #[test]

@@ -106,6 +106,25 @@ impl Drop for Watching {
 }
 
 #[test]
+fn a_change_that_cannot_be_printed_comes_again() {
+    let service = Service::start();
+    let (mut lines, watching) = watch(&service, &["--keep", "seen", "--json"]);
+    lines.next().unwrap();
+    service.run(&["put", "6b", "ff", "--encoding", "hex"]).ok();
+    assert_eq!(lines.next(), None);
+    drop(watching);
+    service.run(&["put", "later", "1"]).ok();
+    let (mut lines, _watching) = watch(&service, &["--keep", "seen", "--encoding", "hex"]);
+    assert_eq!(lines.next().unwrap(), "put\t6b\tff");
+}
+
+#[test]
+fn a_watch_whose_time_is_over_says_how_to_go_on() {
+    let run = Service::start().run(&["watch", "--timeout", "3s"]);
+    assert!(run.code == Some(0) && run.err.contains("--from"), "{run:?}");
+}
+
+#[test]
 fn changes_are_followed() {
     let service = Service::start();
     let event = |line: String| serde_json::from_str::<serde_json::Value>(&line).unwrap();
