@@ -134,6 +134,14 @@ impl Cli {
             let key = cli.globals.cert_key.take();
             *at = key.map(|key| key.to_string_lossy().into_owned());
         }
+        if let Command::Put(put) = &cli.command
+            && let Some(flag) = put.value_like_a_flag()
+            && !arguments.iter().any(|argument| argument == "--")
+        {
+            let message =
+                format!("there is no flag {flag:?}; if it is the value, write -- before it\n");
+            return Err(clap::Error::raw(clap::error::ErrorKind::UnknownArgument, message));
+        }
         Ok(cli)
     }
 }

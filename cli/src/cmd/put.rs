@@ -59,6 +59,14 @@ pub struct PutArgs {
     pub encoding: Encoding,
 }
 
+impl PutArgs {
+    /// Values may begin with a hyphen, so a mistyped flag is taken for one.
+    pub fn value_like_a_flag(&self) -> Option<&str> {
+        let value = self.value.as_deref()?;
+        value.strip_prefix("--")?.starts_with(|c: char| c.is_ascii_lowercase()).then_some(value)
+    }
+}
+
 /// Runs the command.
 pub async fn run(args: &PutArgs, context: &Context) -> Result {
     let key = key_argument(args.encoding, &args.key)?;

@@ -5,7 +5,6 @@
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::num::NonZeroU32;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -55,8 +54,8 @@ pub struct NewArgs {
     #[command(flatten)]
     pub keys: RangeArgs,
     /// Most operations a second: keys of single calls and batches, and scans
-    #[arg(long, value_name = "NUMBER")]
-    pub operations_per_s: Option<NonZeroU32>,
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub operations_per_s: Option<u32>,
     /// Write the token to this new file instead of showing it
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
@@ -79,9 +78,16 @@ pub enum Role {
 pub fn run(args: &TokenArgs, context: &Context) -> Result {
     let TokenCommand::New(args) = &args.command;
     // Refuses what no request could name either.
-    args.keys.to_range(Encoding::Utf8)?;
+    if args.keys.to_range(Encoding::Utf8)?.is_empty() {
+        return Err(Failure::usage("--start is the same as --end: there is no key between them"));
+    }
     let bounds =
         [("prefix", &args.keys.prefix), ("start", &args.keys.start), ("end", &args.keys.end)];
+    // As a variable that is not set leaves it.
+    if let Some((flag, _)) = bounds.iter().find(|(_, bound)| bound.as_deref() == Some("")) {
+        return Err(Failure::usage(format!("--{flag} is empty, which would limit nothing"))
+            .with_hint("leave it out if that is meant"));
+    }
     if args.role == Role::Cluster && bounds.iter().any(|(_, bound)| bound.is_some()) {
         return Err(Failure::usage("the role cluster is for all keys"));
     }

@@ -4,6 +4,7 @@
 
 mod data;
 mod import_export;
+mod mistakes;
 mod processes;
 mod service;
 mod tls;
