@@ -121,7 +121,7 @@ class Reader:
 
     def _kubectl(self, words):
         match words:
-            case ["exec", pod, "--", "vmemkv", *_]:
+            case ["exec", pod, "--", "vmemkv" | "rm", *_]:
                 self._named("pod", pod)
             case ["exec", pod, "--", "cat", _, ">", file]:
                 self._named("pod", pod)

@@ -22,7 +22,7 @@ HISTORY = {"CHANGELOG.md"}
 # What only processes with TLS export, which are not asked here.
 OF_TLS = {"vmemkv_certificate_seconds_left", "vmemkv_router_certificate_seconds_left"}
 # Behind what a shell begins a command.
-COMMAND = re.compile(r"(?:^|\$\(|&& |\|\| |\| |; |do |until |-- |exec [\w-]+ )(?:[A-Z_]+=\S+ )*vmemkv (.*)")
+COMMAND = re.compile(r"(?:^|\$\(|&& |\|\| |\| |; |do |until |sudo -u \w+ |-- |exec [\w-]+ )(?:[A-Z_]+=\S+ )*vmemkv (.*)")
 # A document in which everything is wrong: each line has to be found.
 WRONG = """
     vmemkv nod list

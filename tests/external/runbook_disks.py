@@ -27,6 +27,8 @@ def full_disk(site):
     told = admin.run(site.take("Slow disk"))
     check(re.search(r"syncs .* each, the longest ", told), f"no times of syncs: {told}")
     fill(admin)
+    # As text its second line would be a key that has to stay.
+    admin.run("vmemkv put --encoding hex " + b"old:\nm".hex() + " 00")
     admin.run("head -c 2000000 /dev/urandom >value")
     refusal = ""
     for number in range(CAPACITY_BYTES // 2_000_000):
@@ -72,6 +74,10 @@ def damaged_log(site):
     copy, ask, repair, start = lines_of(site.take("Damaged log", "cp -a"))
     server.run(copy)
     (lsn,) = re.findall(r"--to-lsn (\d+)", server.run(ask))
+    server.run("chown -R 4711 damaged")
+    for command in [f"repair damaged --to-lsn {lsn} --yes", "backup damaged copy"]:
+        told = failure_of(server, f"vmemkv engine {command}")
+        check("is of user 4711" in told, f"root takes another user's files: {told}")
     server.run(repair, LSN=lsn)
     server.run(start)
     await_servers(admin, 2)

@@ -240,3 +240,46 @@ async fn a_node_comes_back_as_another_one() -> Result<()> {
     ensure!(after["checksum"] == before["checksum"], "{after} {before}");
     Ok(())
 }
+
+/// A server comes back at its address with a new drive, while backups go on by their schedule.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_copy_of_lost_keys_is_not_replaced() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let lease = [("VMEMKV_ROUTER__LEASE_MS", "2000")];
+    let mut pair = Pair::start(VMEMKV, folder.path(), &lease, [&[], &[]])?;
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let (of_cluster, of_node, lost) = (path("cluster"), path("node"), pair.nodes[0].to_string());
+    let address = partition(&pair.client().await?).await?.remove(0).address;
+    pair.command(&["put", "key", "value"])?;
+    let create = ["backup", "create", &of_cluster];
+    pair.command(&create)?;
+    pair.command(&["node", "backup", &address, &of_node])?;
+
+    pair.servers[0].end()?;
+    let at = ["server", "--json", "--listen", &address, "--http-listen", "127.0.0.1:0"];
+    let rest = ["--routers", pair.address(), "--data", &path("new-drive")];
+    let mut server = Process::start(VMEMKV, &[&at[..], &rest].concat(), &[])?;
+    server.ready(PATIENCE)?;
+    let refuses = |command: &[&str], why: &str| {
+        let told = pair.command(command).err().with_context(|| format!("{command:?} is done"))?;
+        ensure!(told.to_string().contains(why), "{told}");
+        Ok(())
+    };
+    eventually("three nodes", || Ok(pair.command(&["node", "list"])?["nodes"][2].is_object()))
+        .await?;
+    refuses(&["node", "backup", &address, &of_node], "say which by its id")?;
+    refuses(&["node", "verify", &lost], "now, not node")?;
+    refuses(&create, "now, not node")?;
+
+    let give_up = ["node", "remove", &lost, "--force", "--accept-data-loss"];
+    eventually("it is given up", || Ok(pair.command(&give_up).is_ok())).await?;
+    eventually("its range begins empty", || Ok(pair.command(&["count"]).is_ok())).await?;
+    refuses(&["node", "backup", &address, &of_node], "has the backup of node")?;
+    refuses(&create, "were lost with a server")?;
+    ensure!(restored(&folder.path().join("beside"), &of_cluster)?.1["count"] == 1);
+    pair.command(&["backup", "create", &of_cluster, "--accept-data-loss"])?;
+    pair.command(&create)?;
+    server.end()?;
+    refuses(&["engine", "backup", &path("new-drive"), &of_node], "has the backup of node")
+}

@@ -33,6 +33,10 @@ async fn new_routers_go_on_with_what_the_servers_have() -> Result<()> {
     let servers: Vec<_> = nodes.iter().filter_map(|node| node["address"].as_str()).collect();
     let (servers, file) = (servers.join(","), folder.path().join("cluster.json"));
     let file = file.to_str().context("a path")?;
+    let nowhere = ["router", "recover", "--servers", &servers, "--out", "no/such/cluster.json"];
+    let refused = pair.command(&nowhere).unwrap_err().to_string();
+    ensure!(refused.contains("nothing has changed"), "{refused}");
+    pair.command(&["count"])?;
     pair.router.end()?;
     let recover = ["router", "recover", "--servers", &servers, "--out", file];
     let found = pair.command(&recover)?;

@@ -4,8 +4,10 @@
 //! A copy of a shard is of one revision; copies of two shards are of two moments.
 //!
 //! Invariants: the file is replaced once all that it names is there, and what the one before it names stays
-//! until then; a shard that moves meanwhile is in one copy at least, or the nodes are copied again.
+//! until then; a shard that moves meanwhile is in one copy at least, or the nodes are copied again; a backup of
+//! keys that the cluster has lost since is replaced only on request.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -16,7 +18,7 @@ use vmemkv_proto::v1;
 use super::backup_map::{BackupMap, NodeCopy};
 use super::engine_backup::open_folder;
 use super::{backup_restore, node_backup, node_target};
-use crate::context::{Context, node_admin_on};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::{bytes_text, count_text};
 use crate::transfer::Progress;
@@ -24,6 +26,7 @@ use crate::transfer::Progress;
 const EXAMPLES: &str = "\
 Each shard is copied as of one moment, different shards as of different ones. Again into the same DEST, only
 what is new is copied. A backup can be restored to a cluster with more or fewer servers.
+After a server was given up with its keys, DEST may have their last copy: it is not replaced unless you say so.
 
 Examples:
   vmemkv backup create /mnt/backup
@@ -45,24 +48,29 @@ pub struct BackupArgs {
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupCommand {
     /// Copy all nodes, one after the other, while they are in use
-    Create {
-        /// The folder, made if it is missing
-        #[arg(value_name = "DEST")]
-        dest: PathBuf,
-        /// Read at most this many bytes a second of a node [default: as fast as its readers and writers allow]
-        #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
-        bytes_per_second: u64,
-    },
+    Create(CreateArgs),
     /// Write all keys of a backup to a cluster that has none
     Restore(backup_restore::RestoreArgs),
+}
+
+/// Flags of `vmemkv backup create`.
+#[derive(Args, Clone, Debug)]
+pub struct CreateArgs {
+    /// The folder, made if it is missing
+    #[arg(value_name = "DEST")]
+    pub dest: PathBuf,
+    /// Read at most this many bytes a second of a node [default: as fast as its readers and writers allow]
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    pub bytes_per_second: u64,
+    /// Replace the backup in DEST although it has keys of a server that was given up since
+    #[arg(long)]
+    pub accept_data_loss: bool,
 }
 
 /// Runs the command.
 pub async fn run(args: &BackupArgs, context: &Context) -> Result {
     match &args.command {
-        BackupCommand::Create { dest, bytes_per_second } => {
-            create(dest, *bytes_per_second, context).await
-        }
+        BackupCommand::Create(args) => create(args, context).await,
         BackupCommand::Restore(args) => backup_restore::run(args, context).await,
     }
 }
@@ -96,7 +104,16 @@ fn nodes_in(dest: &Path) -> Result<Vec<u64>> {
     Ok(nodes)
 }
 
-async fn create(dest: &Path, bytes_per_second: u64, context: &Context) -> Result {
+fn removed(nodes: &[v1::Node]) -> BTreeSet<u64> {
+    nodes
+        .iter()
+        .filter(|node| node.state() == v1::NodeState::Removed)
+        .map(|node| node.node_id)
+        .collect()
+}
+
+async fn create(args: &CreateArgs, context: &Context) -> Result {
+    let dest = &args.dest;
     let there = nodes_in(dest)?;
     let before = BackupMap::load(dest)?;
     let known = before.as_ref().map(|map| map.cluster_id);
@@ -105,7 +122,8 @@ async fn create(dest: &Path, bytes_per_second: u64, context: &Context) -> Result
     for _ in 0..MOST_ROUNDS {
         // Each round anew: a server may have come.
         let mut copies: Vec<(NodeCopy, BackupState)> = Vec::new();
-        for node in node_target::list(context).await? {
+        let nodes = node_target::list(context).await?;
+        for node in &nodes {
             // One that has nothing may be gone.
             let is_gone = matches!(node.state(), v1::NodeState::Removed)
                 || (node.shards == 0 && !matches!(node.state(), v1::NodeState::Up));
@@ -114,12 +132,9 @@ async fn create(dest: &Path, bytes_per_second: u64, context: &Context) -> Result
             }
             let node_id = node.node_id;
             let fetched = async {
-                let channel = context.channel_to(&node.address).await?;
-                let address = node.address.clone();
-                let admin = node_admin_on(channel);
-                let mut target = node_target::NodeTarget { node_id, address, admin };
+                let mut target = node_target::reach(context, node).await?;
                 let mut folder = open_folder(&node_folder(dest, node_id))?;
-                let limit = bytes_per_second;
+                let limit = args.bytes_per_second;
                 node_backup::fetch(&mut target, &mut folder, limit, context, &mut progress).await
             };
             let (state, stored) = fetched.await.map_err(|failure| {
@@ -134,7 +149,20 @@ async fn create(dest: &Path, bytes_per_second: u64, context: &Context) -> Result
             kept_bytes += stored.kept_bytes;
             copies.push((NodeCopy { node_id, copy: stored.copy }, state));
         }
-        let Some(map) = BackupMap::of(&copies) else { continue };
+        let Some(mut map) = BackupMap::of(&copies) else { continue };
+        // Only of those that had gone before the copies were made do they surely show the loss.
+        map.removed_nodes = removed(&nodes);
+        if let Some(before) = before.as_ref().filter(|_| !args.accept_data_loss)
+            && before.has_keys_lost_in(&map, &removed(&node_target::list(context).await?))
+        {
+            let message = format!(
+                "{} has keys that were lost with a server since, so it is not replaced",
+                dest.display()
+            );
+            let hint = "put them back (docs/operations.md, Copies), then back up once with --accept-data-loss; \
+                        until then use another folder";
+            return Err(Failure::failed(message).with_hint(hint));
+        }
         map.store(dest)?;
         for NodeCopy { node_id, copy } in &map.nodes {
             let removed = open_folder(&node_folder(dest, *node_id))?.remove_before(*copy);

@@ -9,6 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use vmemkv_engine::io::{ASIDE_SUFFIX, OsDisk, read_file, replace_file};
 use vmemkv_engine::{BackupShard, BackupState, KeyRange};
+use vmemkv_proto::limits::EPOCH_GENERATION_SHIFT;
 
 use crate::failure::{Failure, Result};
 
@@ -28,6 +29,9 @@ pub(super) struct BackupMap {
     pub(super) nodes: Vec<NodeCopy>,
     /// Who has which keys, in key order.
     pub(super) shards: Vec<ShardCopy>,
+    /// Nodes that had left the cluster when it began.
+    #[serde(default)]
+    pub(super) removed_nodes: BTreeSet<u64>,
 }
 
 /// A copy of a node.
@@ -101,7 +105,23 @@ impl BackupMap {
         }
         let cluster_id = copies.first().map_or(0, |(_, state)| state.cluster_id);
         let nodes = copies.iter().map(|(node, _)| *node).collect();
-        Some(Self { format: FORMAT, cluster_id, nodes, shards })
+        Some(Self { format: FORMAT, cluster_id, nodes, shards, removed_nodes: BTreeSet::new() })
+    }
+
+    /// Whether some of its keys have begun empty by the time of a `later` backup, when these nodes are `removed`.
+    pub(super) fn has_keys_lost_in(&self, later: &Self, removed: &BTreeSet<u64>) -> bool {
+        let mut cuts = self.shards.iter().chain(&later.shards).map(|shard| &shard.start_hex);
+        // Routers that were recovered have forgotten who was removed.
+        let stays = |node: &NodeCopy| later.nodes.iter().any(|it| it.node_id == node.node_id);
+        // A merge with a range that was lost long ago raises the generation too, but removes no node.
+        (!removed.is_subset(&self.removed_nodes) || !self.nodes.iter().all(stays))
+            && cuts.any(|cut| later.generation_at(cut) > self.generation_at(cut))
+    }
+
+    /// The generation of a key's data, which each loss raises. Keys in hex have the order of keys.
+    fn generation_at(&self, key_hex: &str) -> Option<u64> {
+        let begun = self.shards.partition_point(|shard| shard.start_hex.as_str() <= key_hex);
+        self.shards[..begun].last().map(|shard| shard.epoch >> EPOCH_GENERATION_SHIFT)
     }
 
     /// Whether a map may have left a file of this name.
@@ -187,6 +207,23 @@ mod tests {
             assert_eq!(picked(&copies), None, "{shards:?}");
         }
         assert_eq!(picked(&[]), None);
+    }
+
+    #[test]
+    fn a_loss_is_told_from_a_drain_and_from_a_merge() {
+        let anew = 1 << EPOCH_GENERATION_SHIFT;
+        let map = |shards: &[_]| BackupMap::of(&[copy(1, shards)]).unwrap();
+        let first = map(&[(1, 1, "", "")]);
+        let drained = map(&[(2, 2, "", "m"), (3, 3, "m", "")]);
+        assert!(!first.has_keys_lost_in(&drained, &[7].into()));
+        let mut lost = map(&[(2, anew, "", "c"), (3, 2, "c", "m"), (4, anew, "m", "")]);
+        assert!(first.has_keys_lost_in(&lost, &[7].into()));
+        let recovered = BackupMap::of(&[copy(2, &[(2, anew, "", "")])]).unwrap();
+        assert!(first.has_keys_lost_in(&recovered, &[].into()));
+        lost.removed_nodes.insert(7);
+        let merged = map(&[(5, anew + 2, "", "")]);
+        assert!(!lost.has_keys_lost_in(&merged, &[7].into()));
+        assert!(lost.has_keys_lost_in(&merged, &[7, 8].into()), "the middle may be lost too");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Invariant: nothing in the directory is changed, but for the lock that keeps processes away, except
 //! by `repair --yes`, and by `backup`, which opens it as a server does.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -103,16 +104,36 @@ pub fn run(args: &EngineArgs, context: &Context) -> Result {
             Ok(())
         }
         EngineCommand::Repair { dir, to_lsn, yes } => {
+            if *yes {
+                refuse_root(dir)?;
+            }
             let found =
                 offline::repair(dir, to_lsn.map(Lsn), *yes).map_err(|e| failure(&e, dir))?;
             context.output.either(|| engine_repair::json(&found), || engine_repair::text(&found))
         }
-        EngineCommand::Backup { dir, dest } => engine_backup::backup(dir, dest, context),
+        EngineCommand::Backup { dir, dest } => {
+            refuse_root(dir)?;
+            engine_backup::backup(dir, dest, context)
+        }
         EngineCommand::Restore { backup, dir } => engine_backup::restore(backup, dir, context),
         EngineCommand::Inspect { dir } => {
             let found = offline::inspect(dir).map_err(|error| failure(&error, dir))?;
             context.output.either(|| inspection_json(&found), || inspection_text(&found))
         }
+    }
+}
+
+/// Files that root replaces in another user's data directory are root's then: the server could not start again.
+fn refuse_root(dir: &Path) -> Result {
+    match std::fs::metadata(dir.join("IDENTITY")).map(|file| file.uid()) {
+        Ok(owner) if owner != 0 && rustix::process::geteuid().is_root() => {
+            let dir = dir.display();
+            Err(Failure::usage(format!(
+                "{dir} is of user {owner}, who could not read what root writes there"
+            ))
+            .with_hint(format!("run this as that user: sudo -u '#{owner}' vmemkv ..")))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -31,6 +31,22 @@ pub(super) fn open_folder(dest: &Path) -> Result<BackupFolder> {
     BackupFolder::open(dest).map_err(|error| Failure::failed(error.message()))
 }
 
+/// The same for the next copy of a node, which will replace what is there: refuses that of another node.
+pub(super) fn open_folder_of(node_id: u64, dest: &Path) -> Result<BackupFolder> {
+    let folder = open_folder(dest)?;
+    // A copy that cannot say whose it is cannot be restored either.
+    match folder.copies().last().and_then(|copy| folder.state(*copy).ok()) {
+        Some(BackupState { node_id: other, .. }) if other != node_id => {
+            let dest = dest.display();
+            Err(Failure::usage(format!(
+                "{dest} has the backup of node {other}, not of node {node_id}"
+            ))
+            .with_hint("give each node a folder of its own; a server on a new drive is a new node"))
+        }
+        _ => Ok(folder),
+    }
+}
+
 /// The newest copy in a folder that must have one.
 pub(super) fn newest(folder: &BackupFolder, dest: &Path) -> Result<u64> {
     folder.copies().last().copied().ok_or_else(|| {
@@ -42,7 +58,7 @@ pub(super) fn newest(folder: &BackupFolder, dest: &Path) -> Result<u64> {
 /// `vmemkv engine backup`.
 pub(super) fn backup(dir: &Path, dest: &Path, context: &Context) -> Result {
     let engine = open_closed(dir)?;
-    let mut folder = open_folder(dest)?;
+    let mut folder = open_folder_of(engine.identity().node_id, dest)?;
     let mut progress = Progress::start("backup", context.output, None);
     let copied = (|| {
         let options = BackupOptions { older: folder.older(), bytes_per_second: 0 };

@@ -9,7 +9,7 @@ use clap::Args;
 use vmemkv_engine::{BackupFolder, BackupPart, BackupState, Stored};
 use vmemkv_proto::v1;
 
-use super::engine_backup::{open_folder, stopped, stored_json, stored_text};
+use super::engine_backup::{open_folder_of, stopped, stored_json, stored_text};
 use super::node_target::{NodeTarget, find};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -33,7 +33,7 @@ pub struct BackupArgs {
 /// Runs the command.
 pub(super) async fn run(args: &BackupArgs, context: &Context) -> Result {
     let mut node = find(context, args.node.as_deref()).await?;
-    let mut folder = open_folder(&args.dest)?;
+    let mut folder = open_folder_of(node.node_id, &args.dest)?;
     let mut progress = Progress::start("backup", context.output, None);
     let fetched =
         fetch(&mut node, &mut folder, args.bytes_per_second, context, &mut progress).await;

@@ -1,12 +1,13 @@
 //! Which server a `node` command acts on.
 //!
-//! Invariant: with several servers and none named, nothing is done.
+//! Invariants: unless exactly one server is meant, nothing is done; an address is not taken for the node that had it
+//! before, as when a server has begun anew on another drive.
 
 use vmemkv_proto::v1;
 use vmemkv_proto::v1::node_admin_client::NodeAdminClient;
 use vmemkv_secure::Channel;
 
-use crate::context::{Context, kv_on, node_admin_on};
+use crate::context::{Context, node_admin_on};
 use crate::failure::{Failure, Result};
 
 /// A server that was found.
@@ -24,8 +25,7 @@ pub(super) struct NodeTarget {
 /// id or HOST:PORT), or the only one.
 pub(super) async fn find(context: &Context, name: Option<&str>) -> Result<NodeTarget> {
     let channel = context.channel().await?;
-    let info = kv_on(channel.clone()).get_info(context.call(v1::GetInfoRequest {})).await?;
-    let info = info.into_inner();
+    let info = context.info(channel.clone()).await?;
     if info.role == "server" {
         let address = context.globals.addr.clone();
         if name.is_some_and(|name| name != info.node_id.to_string() && name != address) {
@@ -34,14 +34,23 @@ pub(super) async fn find(context: &Context, name: Option<&str>) -> Result<NodeTa
         }
         return Ok(NodeTarget { node_id: info.node_id, address, admin: node_admin_on(channel) });
     }
-    let nodes = list(context).await?;
-    let node = choose(&nodes, name)?;
-    let channel = context.channel_to(&node.address).await?;
-    Ok(NodeTarget {
-        node_id: node.node_id,
-        address: node.address.clone(),
-        admin: node_admin_on(channel),
-    })
+    reach(context, choose(&list(context).await?, name)?).await
+}
+
+/// Connects to a node that the router knows.
+pub(super) async fn reach(context: &Context, node: &v1::Node) -> Result<NodeTarget> {
+    let (node_id, address) = (node.node_id, node.address.clone());
+    let channel = context.channel_to(&address).await?;
+    let answers = context.info(channel.clone()).await?.node_id;
+    if answers != node_id {
+        return Err(Failure::failed(format!(
+            "{address} is node {answers} now, not node {node_id}"
+        ))
+        .with_hint(
+            "its server runs on another data directory; `vmemkv node list` lists the nodes",
+        ));
+    }
+    Ok(NodeTarget { node_id, address, admin: node_admin_on(channel) })
 }
 
 /// All nodes that the router knows.
@@ -64,9 +73,15 @@ fn choose<'a>(nodes: &'a [v1::Node], name: Option<&str>) -> Result<&'a v1::Node>
     let alive = |node: &&v1::Node| node.state() != v1::NodeState::Removed;
     if let Some(name) = name {
         let named = |node: &&v1::Node| node.node_id.to_string() == name || node.address == name;
-        return nodes.iter().filter(alive).find(named).ok_or_else(|| {
-            Failure::failed(format!("no node {name}")).with_hint("`vmemkv node list` lists them")
-        });
+        let failure = match nodes.iter().filter(alive).filter(named).collect::<Vec<_>>()[..] {
+            [node] => return Ok(node),
+            [] => Failure::failed(format!("no node {name}")),
+            [one, other, ..] => Failure::usage(format!(
+                "{name} is the address of nodes {} and {}: say which by its id",
+                one.node_id, other.node_id
+            )),
+        };
+        return Err(failure.with_hint("`vmemkv node list` lists them"));
     }
     let mut living = nodes.iter().filter(alive);
     match (living.next(), living.next()) {

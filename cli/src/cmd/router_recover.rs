@@ -1,7 +1,7 @@
 //! `vmemkv router recover`: what new routers begin with, from what the servers have.
 //!
-//! Invariants: nothing changes before it is known that the servers fit together; the file is written once
-//! all of them have durably turned away from the lost routers, and never over another one.
+//! Invariants: nothing changes before it is known that the servers fit together and that the file can be made;
+//! it is written once all of them have durably turned away from the lost routers, and never over another one.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use clap::Args;
 use futures::future::try_join_all;
 use serde_json::json;
+use tonic::Code;
 use vmemkv_proto::internal::v1::node_client::NodeClient;
 use vmemkv_proto::internal::v1::{RecoverRequest, RegisterRequest};
 use vmemkv_proto::limits::MAX_MESSAGE_BYTES;
@@ -19,6 +20,10 @@ use super::server::path_text;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::count_text;
+use crate::transfer::write_failure;
+
+/// What to do about a failure once servers have been ordered to turn away.
+const HALF_DONE: &str = "servers may serve nothing any more: run this again until it succeeds";
 
 /// Flags of `vmemkv router recover`.
 #[derive(Args, Clone, Debug)]
@@ -40,6 +45,8 @@ pub(super) async fn run(args: &RecoverArgs, context: &Context) -> Result {
         let message = format!("{} exists: it is not written over", args.out.display());
         return Err(Failure::usage(message));
     }
+    let made = std::fs::File::create_new(&args.out).and_then(|_| std::fs::remove_file(&args.out));
+    made.map_err(|error| write_failure(&args.out, &error).with_hint("nothing has changed"))?;
     let refused = |why: String| {
         Failure::failed(format!("no cluster can be made of these servers: {why}"))
             .with_hint("nothing has changed")
@@ -55,9 +62,12 @@ pub(super) async fn run(args: &RecoverArgs, context: &Context) -> Result {
         )));
     }
     let (cluster_id, generation) = (known.cluster_id, known.generation + 1);
-    let servers = ask(args, context, RecoverRequest { cluster_id, generation }).await?;
-    let restored = Restored::from_servers(&servers).map_err(Failure::failed)?;
-    write(&args.out, &restored)?;
+    context.say_at_timeout(Failure::timed_out("not done within --timeout").with_hint(HALF_DONE));
+    let half_done = |failure: Failure| failure.and_hint(HALF_DONE);
+    let servers =
+        ask(args, context, RecoverRequest { cluster_id, generation }).await.map_err(half_done)?;
+    let restored = Restored::from_servers(&servers).map_err(Failure::failed).map_err(half_done)?;
+    write(&args.out, &restored).map_err(half_done)?;
     let count = |lost: bool| {
         let is_lost = |owner: u64| owner == restored.lost_node_id;
         restored.shards.iter().filter(|shard| is_lost(shard.owner) == lost).count()
@@ -105,8 +115,12 @@ async fn ask(
         };
         let answered = answer.await.map_err(|status| {
             let message = format!("the server at {address}: {}", vmemkv_proto::peer::told(&status));
-            Failure::failed(message)
-                .with_hint("without a server, what it has is lost: leave it out")
+            Failure::failed(message).with_hint(match status.code() {
+                Code::Unauthenticated | Code::PermissionDenied => {
+                    "show what routers show: their certificate, and a token of the role cluster"
+                }
+                _ => "leave a server out only if it is gone for good: what it has is lost",
+            })
         })?;
         let server = answered.into_inner().server;
         server.ok_or_else(|| Failure::failed(format!("the server at {address} has said nothing")))
