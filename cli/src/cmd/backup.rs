@@ -156,7 +156,7 @@ async fn create(args: &CreateArgs, context: &Context) -> Result {
             && before.has_keys_lost_in(&map, &removed(&node_target::list(context).await?))
         {
             let message = format!(
-                "{} has keys that were lost with a server since, so it is not replaced",
+                "{} is not replaced: it may be the last copy of keys that were lost with a server",
                 dest.display()
             );
             let hint = "put them back (docs/operations.md, Copies), then back up once with --accept-data-loss; \
@@ -194,7 +194,7 @@ async fn create(args: &CreateArgs, context: &Context) -> Result {
             },
         );
     }
-    let message = "shards moved during each attempt, and some were in no copy";
+    let message = "shards moved or were being made during each attempt, and some were in no copy";
     Err(Failure::failed(message)
-        .with_hint("try again when `vmemkv operation list --active` is empty"))
+        .with_hint("try again when `vmemkv status` finds nothing wrong and no operation runs"))
 }

@@ -24,11 +24,11 @@ use crate::transfer::{
 const BUFFER_BYTES: usize = 256 << 10;
 
 const EXAMPLES: &str = "\
-Writes to FILE.partial and renames it when it is complete. `--resume` goes on with a FILE.partial that
-an interrupted export has left; FILE.vmemkv-export says of which cluster, keys and format it is, and
-others are refused. Writes that run meanwhile are in the file or not.
-Data that is not UTF-8 needs --encoding hex or base64. Of a key that expires JSON lines say when, as
-\"expiry_ms\" (milliseconds since 1970); CSV and TSV do not: after an import it stays.
+Writes to FILE.partial and renames it when it is complete. `--resume` goes on with what an
+interrupted export has left, if anything; FILE.vmemkv-export says of which cluster, keys and format
+that is, and others are refused. Writes that run meanwhile are in the file or not.
+Data that is not UTF-8 needs --encoding hex or base64. Of a key that expires JSON lines say when,
+as \"expiry_ms\" (milliseconds since 1970); CSV and TSV do not: after an import it stays.
 
 Examples:
   vmemkv export all.jsonl
@@ -158,6 +158,8 @@ async fn write<W: Write>(
     let mut signals = EndSignals::listen()?;
     let mut entries = client.scan(range).stream();
     loop {
+        // While entries are at hand nothing else here waits, and only a wait lets --timeout end it.
+        tokio::task::consume_budget().await;
         let entry = tokio::select! {
             entry = entries.try_next() => entry.map_err(client_failure)?,
             name = signals.next() => {
@@ -196,7 +198,11 @@ fn report(context: &Context, to_stdout: bool, tally: &Tally, seconds: f64) -> Re
         .to_string()
     } else {
         let size = bytes_text(tally.bytes);
-        format!("exported {} entries, {size}, in {seconds:.1} s", tally.entries)
+        let before = match tally.skipped {
+            0 => String::new(),
+            skipped => format!(" ({skipped} were written before)"),
+        };
+        format!("exported {} entries{before}, {size}, in {seconds:.1} s", tally.entries)
     };
     // Stdout holds the data then.
     if to_stdout {

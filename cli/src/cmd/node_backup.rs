@@ -39,7 +39,9 @@ pub(super) async fn run(args: &BackupArgs, context: &Context) -> Result {
         fetch(&mut node, &mut folder, args.bytes_per_second, context, &mut progress).await;
     progress.finish();
     let hint = format!("the backup before it in {} is as it was", args.dest.display());
-    let (state, stored) = fetched.map_err(|failure| failure.with_hint(hint))?;
+    let of_node = format!("node {} at {}", node.node_id, node.address);
+    let (state, stored) =
+        fetched.map_err(|failure| failure.while_doing(of_node).with_hint(hint))?;
     folder.remove_before(stored.copy).map_err(|error| stopped(&error, &args.dest))?;
     context.output.either(
         || stored_json(&state, &stored, &args.dest),

@@ -61,6 +61,8 @@ pub async fn run(args: &ScanArgs, context: &Context) -> Result {
     let mut lines = output.writer();
     let mut entries = scan.stream();
     loop {
+        // While entries are at hand nothing else here waits, and only a wait lets --timeout end it.
+        tokio::task::consume_budget().await;
         let entry = match entries.try_next().await {
             Ok(Some(entry)) => entry,
             Ok(None) => break,

@@ -22,11 +22,12 @@ use crate::range::RangeArgs;
 const KEEP_EVERY: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
-Prints put, the key and the value, or delete and the key, with tabs between them, from now on until it is
-interrupted or --timeout is over. Then it says which token leads on from there.
+Prints put, the key and the value, or delete and the key, with tabs between them, from now on until
+it is interrupted or --timeout is over. Then it says which token leads on from there.
 
-With --json the first line has the kind \"begin\": what is written after it is seen. Each line has a token, from
-which a later watch goes on; of a range in several shards some changes before it may come again.
+With --json the first line has the kind \"begin\": what is written after it is seen. Each line has a
+token, from which a later watch goes on; of a range in several shards some changes before it may
+come again.
 
 Examples:
   vmemkv watch --prefix user:
@@ -128,6 +129,8 @@ impl Watch<'_> {
         }
         self.rest()?;
         loop {
+            // While entries are at hand nothing else here waits, and only a wait lets --timeout end it.
+            tokio::task::consume_budget().await;
             let before = self.changes.token();
             let next = match self.changes.try_next().now_or_never() {
                 Some(next) => next,

@@ -286,6 +286,21 @@ fn an_interrupted_export_goes_on_where_it_stopped() {
     }
 }
 
+#[test]
+fn a_timeout_holds_while_entries_are_at_hand() {
+    let service = Service::start();
+    service.run_with_input(&["import", "-"], lines(1000, 600).as_bytes()).ok();
+    let commands = [&["export", "-", "--timeout", "2s"][..], &["scan", "--timeout", "2s"]];
+    let held = commands.map(|command| {
+        service.command(command).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    });
+    // All entries arrive while the pipes are full.
+    std::thread::sleep(Duration::from_secs(5));
+    for child in held {
+        Run::of(&child.wait_with_output().unwrap()).fails(1);
+    }
+}
+
 /// As many entries as the service's users bring: 60,000, some of 76 KB, about 50 MB.
 #[test]
 fn a_large_file_is_imported_in_seconds() {
