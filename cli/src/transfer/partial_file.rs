@@ -78,10 +78,14 @@ pub struct PartialFile {
 impl PartialFile {
     /// Opens that of `target`, or of the file that `target` links to; makes it if it is missing.
     pub fn open(target: &Path) -> Result<Self> {
+        // The kernel refuses links in a circle, and those that a stranger has put into a shared folder.
+        let replaced = match fs::metadata(target) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            found => Some(found.map_err(|error| write_failure(target, &error))?),
+        };
         let target = behind_links(target);
         let path = beside(&target, ".partial");
         let failure = |error| write_failure(&path, &error);
-        let replaced = fs::metadata(&target).ok();
         let mode = if replaced.is_some() { 0o600 } else { 0o666 };
         let file = OpenOptions::new().read(true).append(true).create(true).mode(mode).open(&path);
         let file = file.map_err(failure)?;

@@ -46,6 +46,8 @@ fn an_export_follows_a_link_and_keeps_a_file_private() {
     service.run(&["export", "link"]).ok();
     assert!(fs::read_to_string(&file).unwrap().contains("secret"));
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o400);
+    symlink("circle", service.path("circle")).unwrap();
+    service.run(&["export", "circle"]).fails(1);
     symlink("not-yet", service.path("latest")).unwrap();
     service.run(&["export", "latest"]).ok();
     for descriptor in ["/dev/stdout", "/dev/fd/1"] {
