@@ -26,7 +26,8 @@ use crate::transfer::Progress;
 const EXAMPLES: &str = "\
 Each shard is copied as of one moment, different shards as of different ones. Again into the same DEST, only
 what is new is copied. A backup can be restored to a cluster with more or fewer servers.
-After a server was given up with its keys, DEST may have their last copy: it is not replaced unless you say so.
+After a server was given up with its keys, DEST may have their last copy: it is not replaced
+unless you say so.
 
 Examples:
   vmemkv backup create /mnt/backup
