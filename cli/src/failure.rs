@@ -142,6 +142,11 @@ impl Failure {
         &self.code
     }
 
+    /// What has happened, without the hint.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
     /// Whether the reader of our output has gone.
     pub fn is_broken_pipe(&self) -> bool {
         self.exit == EXIT_DONE

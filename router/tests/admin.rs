@@ -115,6 +115,14 @@ async fn loads_and_figures_are_as_reported() {
     let status = status.into_inner();
     assert_eq!(status.nodes.unwrap().down, 1);
     assert!(status.problems[0].contains("no heartbeat"), "{status:?}");
+    let nodes = router.admin().list_nodes(v1::ListNodesRequest::default()).await.unwrap();
+    let node = &nodes.into_inner().nodes[0];
+    assert_eq!((&*node.engine_state, node.requests_per_second, node.keys), ("", 0.0, 7));
+
+    // A new leader does not take it for well.
+    let router = router.restart().await;
+    let status = router.admin().get_cluster_status(v1::GetClusterStatusRequest {}).await.unwrap();
+    assert!(!status.get_ref().healthy, "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

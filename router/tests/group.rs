@@ -178,6 +178,8 @@ async fn a_page_says_what_only_the_leader_knew() {
     let node = &page["nodes"]["first"][0];
     assert!(node["state"] == "unknown" && node["figures"].is_null(), "{page}");
     assert!(page["history"].as_array().unwrap().is_empty(), "{page}");
+    let seen = status(&routers[0]).await;
+    assert!(!seen.healthy, "{seen:?}");
     for router in routers {
         router.router.shutdown().await.unwrap();
     }

@@ -4,7 +4,9 @@
 //! Invariants under test: a write that was acknowledged is readable whatever happens to the routers;
 //! any router answers everything; the group heals without help.
 
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -132,6 +134,25 @@ fn start_server(folder: &Path, routers: &str) -> Result<Process> {
         ],
         &[],
     )
+}
+
+/// Three routers and a server, healthy.
+fn start_cluster(folder: &Path) -> Result<(Vec<RouterPlace>, Vec<Process>, Process)> {
+    let mut places = Vec::new();
+    for at in 0..3 {
+        places.push(RouterPlace::new(folder, &format!("router-{at}"))?);
+    }
+    let raft: Vec<String> = places.iter().map(|place| place.raft.clone()).collect();
+    let grpc = places.iter().map(|place| place.grpc.clone()).collect::<Vec<_>>();
+    let routers: Vec<_> =
+        places.iter().map(|place| place.start(VMEMKV, &raft)).collect::<Result<_>>()?;
+    for router in &routers {
+        router.ready(PATIENCE)?;
+    }
+    let server = start_server(folder, &grpc.join(","))?;
+    server.ready(PATIENCE)?;
+    until(&grpc[0], &["status"], |status| status["healthy"] == true)?;
+    Ok((places, routers, server))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -265,20 +286,8 @@ async fn a_group_of_routers_loses_restarts_and_replaces_members_under_load() -> 
 async fn ff33_a_leader_that_is_suspended_is_replaced_and_says_nothing_old() -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
-    let mut places = Vec::new();
-    for at in 0..3 {
-        places.push(RouterPlace::new(folder.path(), &format!("router-{at}"))?);
-    }
-    let raft: Vec<String> = places.iter().map(|place| place.raft.clone()).collect();
+    let (places, routers, server) = start_cluster(folder.path())?;
     let grpc = places.iter().map(|place| place.grpc.clone()).collect::<Vec<_>>();
-    let routers: Vec<_> =
-        places.iter().map(|place| place.start(VMEMKV, &raft)).collect::<Result<_>>()?;
-    for router in &routers {
-        router.ready(PATIENCE)?;
-    }
-    let server = start_server(folder.path(), &grpc.join(","))?;
-    server.ready(PATIENCE)?;
-    until(&grpc[0], &["status"], |status| status["healthy"] == true)?;
     let shards = until(&grpc[0], &["shard", "list"], |_| true)?;
     let shard = shards["shards"][0]["shard_id"].to_string();
 
@@ -309,5 +318,28 @@ async fn ff33_a_leader_that_is_suspended_is_replaced_and_says_nothing_old() -> R
         until(addr, &["status"], |status| status["healthy"] == true)?;
     }
     drop((server, routers));
+    Ok(())
+}
+
+#[test]
+fn commands_say_who_is_lost() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let (places, mut routers, server) = start_cluster(folder.path())?;
+    server.kill()?;
+    let arguments = ["--addr", &places[0].grpc, "checksum", "--timeout", "60s"];
+    let mut checksum = vmemkv(VMEMKV).args(arguments).stderr(Stdio::piped()).spawn()?;
+    let said = BufReader::new(checksum.stderr.take().context("no stderr")?);
+    let is_named = said.lines().map_while(Result::ok).any(|line| line.contains("no heartbeat"));
+    checksum.kill()?;
+    checksum.wait()?;
+    ensure!(is_named, "checksum does not say for whom it waits");
+
+    let leads = leader(&places, 0)?;
+    routers[(leads + 1) % 3].end()?;
+    routers[(leads + 2) % 3].end()?;
+    until(&places[leads].grpc, &["status"], |status| {
+        status["healthy"] == false && status["nodes"].as_array().is_some_and(Vec::is_empty)
+    })?;
     Ok(())
 }

@@ -75,7 +75,7 @@ pub(super) async fn run(args: &RestoreArgs, context: &Context) -> Result {
         })?;
     }
     progress.finish();
-    let found = context.patient(&client).checksum(..).await.map_err(client_failure)?;
+    let found = super::checksum::sum_up(context, &client, ..).await?;
     let is_whole = sum.explains(found.checksum, found.count, now_ms())
         || sum.is_in(&look(&context.patient(&client)).await?, now_ms());
     let sum = sum.all();

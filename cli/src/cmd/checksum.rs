@@ -2,18 +2,27 @@
 //!
 //! Invariant: without `--json` the checksum alone is printed, as 16 lower-case hex digits.
 
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
 use clap::Args;
+use vmemkv_client::{Checksum, Client, IntoKeyRange};
 
 use crate::context::{Context, client_failure};
 use crate::encoding::Encoding;
 use crate::failure::Result;
+use crate::output::printable;
 use crate::range::RangeArgs;
+
+/// How often it says that it is still at work.
+const NOTE_EVERY: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
 Prints the checksum alone, as 16 lower-case hexadecimal digits: the xor, over all entries, of
 xxh3_64 (seed 0) of: the key's length (u32, little endian), the key, the value. It does not depend
 on the order of entries or on how they are spread over servers; two ranges that do not overlap
-combine by xor. An empty range is 0000000000000000.
+combine by xor. An empty range is 0000000000000000. It waits for a server that is away, and says so;
+--timeout ends that.
 
 Examples:
   vmemkv checksum
@@ -35,13 +44,41 @@ pub struct ChecksumArgs {
 pub async fn run(args: &ChecksumArgs, context: &Context) -> Result {
     let range = args.range.to_range(args.encoding)?;
     let sum = if range.is_empty() {
-        vmemkv_client::Checksum::default()
+        Checksum::default()
     } else {
-        context.patient(&context.client().await?).checksum(range).await.map_err(client_failure)?
+        sum_up(context, &context.client().await?, range).await?
     };
     let digits = format!("{:016x}", sum.checksum);
     context.output.either(
         || serde_json::json!({ "checksum": digits, "count": sum.count, "bytes": sum.bytes }),
         || digits.clone(),
     )
+}
+
+/// The checksum of a range, however long it takes. Says meanwhile what is wrong with the cluster, if it may ask.
+pub(super) async fn sum_up(
+    context: &Context,
+    client: &Client,
+    range: impl IntoKeyRange,
+) -> Result<Checksum> {
+    let (patient, began) = (context.patient(client), Instant::now());
+    let mut sum = pin!(patient.checksum(range));
+    loop {
+        let problem = async {
+            tokio::time::sleep(NOTE_EVERY).await;
+            client.cluster_status().await.ok()?.problems.into_iter().next()
+        };
+        let problem = tokio::select! {
+            sum = &mut sum => return sum.map_err(client_failure),
+            problem = problem => problem,
+        };
+        let seconds = began.elapsed().as_secs();
+        context.output.note(match problem {
+            _ if context.output.is_json() => {
+                serde_json::json!({ "waited_s": seconds, "problem": problem }).to_string()
+            }
+            Some(problem) => format!("checksum: {seconds} s so far; {}", printable(&problem)),
+            None => format!("checksum: {seconds} s so far"),
+        });
+    }
 }

@@ -98,7 +98,8 @@ pub fn run(args: &EngineArgs, context: &Context) -> Result {
             let problems = report.problems.len();
             context.output.either(|| report_json(&report), || report_text(&report))?;
             if problems > 0 {
-                let message = format!("{}: {problems} problems found", dir.display());
+                let message =
+                    format!("{}: {} found", dir.display(), count_text(problems, "problem"));
                 return Err(Failure::failed(message));
             }
             Ok(())

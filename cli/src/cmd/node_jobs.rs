@@ -198,8 +198,10 @@ pub(super) async fn verify(args: &VerifyArgs, context: &Context) -> Result {
     match found.problems.len() {
         0 => Ok(()),
         problems => Err(Failure::failed(format!(
-            "node {} at {}: {problems} problems found",
-            node.node_id, node.address
+            "node {} at {}: {} found",
+            node.node_id,
+            node.address,
+            count_text(problems, "problem")
         ))),
     }
 }

@@ -10,7 +10,7 @@ use super::node;
 use super::node_target::list;
 use crate::context::{Context, kv_on};
 use crate::failure::{Failure, Result};
-use crate::output::{Grid, bytes_text, printable};
+use crate::output::{Grid, bytes_text, count_text, printable};
 
 const EXAMPLES: &str = "\
 Exit status 1: something is wrong, and the problems are listed; or nothing can be reached.
@@ -34,17 +34,22 @@ pub async fn run(_args: &StatusArgs, context: &Context) -> Result {
     }
     let mut admin = context.admin().await?;
     let request = context.call(v1::GetClusterStatusRequest {});
-    let status = admin.get_cluster_status(request).await?.into_inner();
+    let mut status = admin.get_cluster_status(request).await?.into_inner();
     // Without a leader nobody knows; the problems say so.
-    let nodes = if status.leader_router_id == 0 { Vec::new() } else { list(context).await? };
+    let nodes = if status.leader_router_id == 0 { Ok(Vec::new()) } else { list(context).await };
+    let nodes = nodes.unwrap_or_else(|failure| {
+        status.healthy = false;
+        status.problems.push(format!("the nodes cannot be listed: {}", failure.message()));
+        Vec::new()
+    });
     context
         .output
         .either(|| to_json(&info, &status, &nodes), || to_text(&info, &status, &nodes))?;
     if status.healthy {
         return Ok(());
     }
-    let problems = status.problems.len().max(1);
-    Err(Failure::failed(format!("the cluster is not healthy ({problems} problems)")))
+    let problems = count_text(status.problems.len().max(1), "problem");
+    Err(Failure::failed(format!("the cluster is not healthy ({problems})")))
 }
 
 fn to_json(
@@ -104,7 +109,9 @@ fn to_text(
     lines.push(grid.to_text("").trim_start_matches('\n').to_owned());
     lines.push(String::new());
     lines.push(super::router::grid(&status.routers));
-    lines.push(String::new());
-    lines.push(node::grid(nodes));
+    // Why there are none, or none are known, is among the problems.
+    if !nodes.is_empty() {
+        lines.extend([String::new(), node::grid(nodes)]);
+    }
     lines.join("\n")
 }

@@ -72,7 +72,7 @@ fn read(view: &StatusView, state: &ClusterState, leads: bool) -> Found {
     let numbers = there().map(|node| node.node_id).zip(1..).collect();
     let nodes = there().zip(1..).map(|(known, number)| {
         let figures = view.load(state.shards.of_owner(known.node_id)).map(Figures::from);
-        node(number, &view.node(state, known), figures, leads)
+        node(number, &view.last_report(state, known), figures, leads)
     });
     let (ended, running): (Vec<_>, Vec<_>) =
         state.operations.before(u64::MAX).partition(|operation| operation.is_finished());

@@ -161,14 +161,17 @@ impl Admin for AdminService {
         request: Request<v1::GetClusterStatusRequest>,
     ) -> Result<Response<v1::GetClusterStatusResponse>, Status> {
         let methods = self.counts.list();
-        if let Some(mut leader) = self.leader.admin(request.metadata()) {
-            let passed = Leader::request(request.into_inner());
-            if let Ok(answer) = leader.get_cluster_status(passed).await {
-                let seen = answer.into_inner();
-                return Ok(Response::new(v1::GetClusterStatusResponse { methods, ..seen }));
-            }
-        }
-        Ok(Response::new(v1::GetClusterStatusResponse { methods, ..self.view.cluster() }))
+        let status = match self.leader.admin(request.metadata()) {
+            None => self.view.cluster(),
+            Some(mut leader) => match leader
+                .get_cluster_status(Leader::request(request.into_inner()))
+                .await
+            {
+                Ok(answer) => answer.into_inner(),
+                Err(error) => self.view.cluster_without_leader(&vmemkv_proto::peer::told(&error)),
+            },
+        };
+        Ok(Response::new(v1::GetClusterStatusResponse { methods, ..status }))
     }
 
     async fn split_shard(

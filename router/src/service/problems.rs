@@ -69,6 +69,12 @@ impl Problem {
         Self::new(what, advice)
     }
 
+    pub(super) fn not_heard_yet(node_id: u64, address: &str) -> Self {
+        let what =
+            format!("node {node_id} at {address} has sent no heartbeat to the new leader yet");
+        Self::new(what, "Wait some seconds.")
+    }
+
     pub(super) fn ill(node_id: u64, address: &str, engine_state: &str) -> Self {
         let advice = match engine_state {
             "read-only" => {

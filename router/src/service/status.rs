@@ -79,8 +79,23 @@ impl StatusView {
         if self.raft.leads() { self.monitor.highest_latency() } else { Latency::default() }
     }
 
+    /// A node as it is now: what a silent one has said last is no news of its engine or its requests.
+    pub(super) fn node(&self, state: &ClusterState, node: &Node) -> v1::Node {
+        let last = self.last_report(state, node);
+        if matches!(last.state(), v1::NodeState::Up | v1::NodeState::Draining) {
+            return last;
+        }
+        v1::Node {
+            engine_state: String::new(),
+            requests_per_second: 0.0,
+            latency_p50_us: 0,
+            latency_p99_us: 0,
+            ..last
+        }
+    }
+
     /// A node with what it has reported.
-    pub(crate) fn node(&self, state: &ClusterState, node: &Node) -> v1::Node {
+    pub(crate) fn last_report(&self, state: &ClusterState, node: &Node) -> v1::Node {
         let seen = self.monitor.seen(node.node_id);
         let load = self.monitor.sum(state.shards.of_owner(node.node_id));
         let silence = self.monitor.silence(node.node_id);
@@ -210,9 +225,17 @@ impl StatusView {
             }
         });
         response.routers = self.routers();
-        response.problems = self.problems().into_iter().map(|problem| problem.what).collect();
+        let problems = self.problems().into_iter().chain(self.not_heard_yet());
+        response.problems = problems.map(|problem| problem.what).collect();
         response.healthy = response.problems.is_empty();
         response
+    }
+
+    /// The same of a router to which the leader has not answered, for this `reason`.
+    pub(super) fn cluster_without_leader(&self, reason: &str) -> v1::GetClusterStatusResponse {
+        let mut own = v1::GetClusterStatusResponse { healthy: false, ..self.cluster() };
+        own.problems.push(Problem::leader_silent(reason).what);
+        own
     }
 
     /// What is wrong, as far as this router knows.
@@ -239,6 +262,21 @@ impl StatusView {
             }
         });
         problems
+    }
+
+    /// Nodes that a new leader gives time before it calls them down: they may have been lost long ago.
+    fn not_heard_yet(&self) -> Vec<Problem> {
+        if !self.raft.leads() {
+            return Vec::new();
+        }
+        let is_awaited = |node: &Node| {
+            matches!(self.node_state(node), v1::NodeState::Up | v1::NodeState::Draining)
+                && self.monitor.seen(node.node_id).is_none()
+        };
+        self.state.read(|state| {
+            let nodes = state.nodes.iter().filter(|node| is_awaited(node));
+            nodes.map(|node| Problem::not_heard_yet(node.node_id, &node.address)).collect()
+        })
     }
 
     fn node_problem(&self, state: &ClusterState, node: &Node) -> Option<Problem> {
