@@ -33,6 +33,9 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 const WATCHES: usize = 256;
 /// Scans and watches that are open on a connection at a time, in the same way.
 const STREAMS: usize = 768;
+/// A connection is not replaced for its silence before this age: each call with a deadline too short for its answer would
+/// make all others wait for a handshake.
+const MIN_AGE: Duration = Duration::from_secs(1);
 /// A node that was not asked for this long is forgotten.
 const IDLE: Duration = Duration::from_secs(600);
 
@@ -288,12 +291,13 @@ impl Connection {
     }
 
     /// It says nothing, and the node's others may not either: nobody gets one any more that is older than this
-    /// call.
+    /// call, and than [`MIN_AGE`].
     pub(crate) fn silent(&self) {
-        self.broken();
-        for slot in &self.node.slots {
+        for (index, slot) in self.node.slots.iter().enumerate() {
             let mut state = slot.state.lock();
-            if state.made.is_some_and(|made| made <= self.asked) {
+            let is_own = index == self.slot && state.generation == self.generation;
+            let made = state.made.filter(|made| is_own || *made <= self.asked);
+            if made.is_some_and(|made| made.elapsed() >= MIN_AGE) {
                 state.channel = None;
             }
         }

@@ -10,8 +10,8 @@ use crate::dispatch::Failure;
 /// A server's first frame.
 const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 
-#[tokio::test]
-async fn scans_that_nobody_reads_leave_room_for_calls() {
+/// The address of one who takes connections and answers nothing.
+async fn mute_server() -> String {
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = port.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -21,6 +21,25 @@ async fn scans_that_nobody_reads_leave_room_for_calls() {
             connections.push(connection);
         }
     });
+    address
+}
+
+#[tokio::test]
+async fn callers_with_little_time_do_not_cost_a_connection_each() {
+    let address = mute_server().await;
+    let pool = ChannelPool::new(&Config { connections_per_node: 1, ..Config::default() });
+    let get = async || pool.get(&address, Deadline::none()).await.unwrap();
+    let first = get().await;
+    first.silent();
+    assert_eq!(get().await.generation, first.generation);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    first.silent();
+    assert_eq!(get().await.generation, first.generation + 1);
+}
+
+#[tokio::test]
+async fn scans_that_nobody_reads_leave_room_for_calls() {
+    let address = mute_server().await;
     let pool = ChannelPool::new(&Config { connections_per_node: 1, ..Config::default() });
     let get = async || pool.get(&address, Deadline::within(CONNECT_TIMEOUT)).await.unwrap();
     let first = get().await;

@@ -91,7 +91,7 @@ impl Client {
         let source: Arc<dyn RouteSource> = if config.routed {
             Arc::clone(&routers) as _
         } else {
-            Arc::new(ProxyRoutes::new(config.addresses.clone()))
+            Arc::new(ProxyRoutes::new(routers.addresses()))
         };
         // Through a router nobody here sees whether data was given up: the router retries.
         let soon = Deadline::within(deadline);

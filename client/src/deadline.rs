@@ -47,6 +47,12 @@ impl Deadline {
         self.remaining().is_some_and(|left| left <= time)
     }
 
+    /// When half of the time that is left will have passed.
+    #[must_use]
+    pub(crate) fn halved(self) -> Self {
+        self.remaining().map_or(self, |left| Self::within(left / 2))
+    }
+
     /// The earlier of the two.
     #[must_use]
     pub fn min(self, other: Self) -> Self {

@@ -26,6 +26,8 @@ use crate::routes::{MapUpdates, RouteSource};
 
 /// How long one router may take to answer before the next one is asked.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// It gets half the time that is left, but not less than this: else a short deadline would be too short for each.
+const MIN_PATIENCE: Duration = Duration::from_millis(500);
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -50,6 +52,13 @@ impl RemoteRouters {
             return Err(Error::refused(ErrorKind::InvalidArgument, "addresses: none was given"));
         }
         Ok(Self { addresses, current: AtomicUsize::new(0), pool, user_deadline })
+    }
+
+    /// All addresses, beginning with that of the router at hand.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let mut addresses = self.addresses.clone();
+        addresses.rotate_left(self.current.load(Ordering::Relaxed) % self.addresses.len());
+        addresses
     }
 
     /// A channel to a router that can be reached, which outlasts its connections.
@@ -118,13 +127,15 @@ impl RemoteRouters {
         W: Future<Output = Result<T, Status>>,
     {
         let mut last = None;
-        for _ in 0..self.addresses.len() {
+        for others in (0..self.addresses.len()).rev() {
             let index = self.current.load(Ordering::Relaxed);
             let address = &self.addresses[index % self.addresses.len()];
             let left = if self.addresses.len() == 1 {
                 deadline
             } else {
-                deadline.min(Deadline::within(PATIENCE))
+                let half = deadline.halved().max(Deadline::within(MIN_PATIENCE));
+                let share = if others == 0 { deadline } else { deadline.min(half) };
+                share.min(Deadline::within(PATIENCE))
             };
             let failure = match self.pool.get(address, left).await {
                 Ok(connection) => match left.bound(ask(connection.clone(), left)).await {
@@ -132,13 +143,15 @@ impl RemoteRouters {
                     Some(Err(status)) => {
                         let failure = Failure::of_status(&status, false);
                         let is_late = failure.error().kind() == ErrorKind::DeadlineExceeded;
-                        if failure.is_broken() || is_late {
+                        if failure.is_broken() {
                             connection.broken();
+                        } else if is_late {
+                            connection.silent();
                         }
                         if is_late { silent(address, deadline) } else { failure }
                     }
                     None => {
-                        connection.broken();
+                        connection.silent();
                         silent(address, deadline)
                     }
                 },
@@ -147,14 +160,17 @@ impl RemoteRouters {
                 }
                 Err(error) => Failure::not_sent(error),
             };
-            let final_answer = !failure.may_retry(false);
-            last = Some(failure.into_error());
-            if final_answer || deadline.has_passed() {
-                break;
+            if !failure.may_retry(false) && !deadline.has_passed() {
+                return Err(failure.into_error());
             }
+            last = Some(failure.into_error());
+            // Also if no time is left: the next call begins there.
             let next = index.wrapping_add(1);
             let _ =
                 self.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+            if deadline.has_passed() {
+                break;
+            }
         }
         Err(last.unwrap_or_else(|| Deadline::passed("router")))
     }

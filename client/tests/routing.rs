@@ -245,8 +245,12 @@ async fn a_router_that_hangs_is_left_for_the_next_one() {
         }
     });
     let addresses = [address, fake.router.clone()];
-    let builder = Client::builder().addresses(&addresses[..]).deadline(Duration::from_secs(30));
-    let client = builder.connect().await.unwrap();
+    let builder = Client::builder().addresses(&addresses[..]).deadline(Duration::from_millis(2500));
+    let (client, proxied) =
+        tokio::join!(builder.clone().connect(), builder.through_proxy().connect());
+    fake.fault("get", Fault::Refuse(tonic::Status::data_loss("of the second router")));
+    assert_eq!(proxied.unwrap().get("k").await.unwrap_err().kind(), ErrorKind::DataLoss);
+    let client = client.unwrap();
     client.put("k", "1").await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap(), "1");
     assert!(!fake.state.lock().named.is_empty(), "its writes have names all the same");

@@ -165,3 +165,14 @@ async fn ff22_unread_scans_do_not_stall_their_connection() {
     assert!(patient.batch_get(["key00100"]).await[0].as_ref().unwrap().is_some());
     assert_eq!(unread.pop().unwrap().try_collect::<Vec<_>>().await.unwrap().len(), 199);
 }
+
+#[tokio::test]
+async fn a_range_that_is_half_deleted_is_not_said_to_be_untouched() {
+    let mut fake = Fake::start(2, false).await;
+    fake.fill(10);
+    fake.cut(&["key00005"]);
+    fake.kill(2);
+    let client = Client::connect(fake.router.as_str()).await.unwrap();
+    let error = client.with_deadline(Duration::from_secs(1)).delete_range(..).await.unwrap_err();
+    assert!(error.is_unknown() && error.message().contains("deleted so far: 5"), "{error}");
+}

@@ -40,7 +40,7 @@ pub(crate) async fn delete_step(
     Ok(v1::DeleteRangeResponse { deleted: answer.deleted, covered_to, done })
 }
 
-/// A whole DeleteRange, until the deadline. If it fails on the way and nothing of that is unknown,
+/// A whole DeleteRange, or its first steps. If it fails on the way and nothing of that is unknown,
 /// the answer says how far it came.
 pub(crate) async fn delete_all(
     core: &Arc<Core>,
@@ -49,6 +49,8 @@ pub(crate) async fn delete_all(
 ) -> Result<v1::DeleteRangeResponse> {
     let mut total = v1::DeleteRangeResponse::default();
     let mut stuck = 0;
+    // A step that the deadline cuts off has an unknown outcome, and the answer would be lost with it.
+    let last_begin = deadline.halved();
     loop {
         let answer = match delete_step(core, request.clone(), deadline).await {
             Ok(answer) => answer,
@@ -63,7 +65,7 @@ pub(crate) async fn delete_all(
             // A name is for one part; the caller has another one for the next.
             return Ok(total);
         }
-        if total.done || deadline.has_passed() {
+        if total.done || last_begin.has_passed() {
             return Ok(total);
         }
         stuck = if further { 0 } else { stuck + 1 };

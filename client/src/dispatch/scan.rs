@@ -125,7 +125,7 @@ impl Run {
                 Some(Ok(None)) => Failure::of_lag("scan: the server has covered nothing"),
                 Some(Err(status)) => Failure::of_status(&status, false),
                 None => {
-                    open.connection.broken();
+                    open.connection.silent();
                     Failure::timed_out("scan", false)
                 }
             };
@@ -181,7 +181,7 @@ impl Run {
                 Err(failure)
             }
             None => {
-                connection.broken();
+                connection.silent();
                 Err(Failure::timed_out("scan", false))
             }
         }

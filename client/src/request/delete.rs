@@ -4,7 +4,7 @@ use bytes::Bytes;
 use vmemkv_proto::v1;
 
 use crate::client::Client;
-use crate::error::Result;
+use crate::error::{Outcome, Result};
 use crate::key_range::IntoKeyRange;
 use crate::operation::{DeleteOptions, Written};
 
@@ -32,8 +32,8 @@ impl Client {
     }
 
     /// Removes the keys of a range; says how many. It is not atomic: writes that run meanwhile may
-    /// be removed or stay, and after an error a part may be gone. The deadline bounds each step,
-    /// not the whole.
+    /// be removed or stay, and after an error a part may be gone: its outcome is unknown then. The deadline
+    /// bounds each step, not the whole.
     pub async fn delete_range(&self, range: impl IntoKeyRange) -> Result<u64> {
         let (mut start, end) = range.into_key_range().into_wire();
         let mut deleted = 0u64;
@@ -43,7 +43,13 @@ impl Client {
                 end: end.clone(),
                 ..Default::default()
             };
-            let answer = self.dispatcher().delete_range(request, self.until(None)).await?;
+            let answer = self.dispatcher().delete_range(request, self.until(None)).await;
+            let answer = answer.map_err(|error| match deleted {
+                0 => error,
+                _ => error
+                    .context(&format!("deleted so far: {deleted}; then"))
+                    .with_outcome(Outcome::Unknown),
+            })?;
             deleted = deleted.saturating_add(answer.deleted);
             if answer.done {
                 return Ok(deleted);
