@@ -18,6 +18,7 @@ mod plan;
 mod position;
 mod range;
 mod scan;
+mod step;
 mod unary;
 mod watch;
 
@@ -37,6 +38,7 @@ pub(crate) use self::failure::Failure;
 pub use self::gate::{GateGuard, KeyGate};
 pub use self::pacer::Pacer;
 pub use self::scan::ScanChunks;
+pub use self::step::Step;
 pub use self::watch::WatchEvents;
 use crate::channel_pool::ChannelPool;
 use crate::config::Config;
@@ -154,7 +156,7 @@ impl Dispatcher {
         range::delete_step(&self.core, request, deadline).await
     }
 
-    /// Removes a range, or what can be done of it before `deadline`: an answer that is not `done`
+    /// Removes a range, or what is begun in half the time to `deadline`: an answer that is not `done`
     /// says how far that went.
     pub async fn delete_whole_range(
         &self,
@@ -198,7 +200,7 @@ impl Dispatcher {
         request: v1::BatchGetRequest,
         pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
-        step: Duration,
+        step: Step,
     ) -> Result<BatchGetAnswers> {
         check_batch_get(&request)?;
         Ok(BatchGetAnswers::start(&self.core, request, pacer, deadline, step).await)
@@ -222,7 +224,7 @@ impl Dispatcher {
         request: v1::BatchPutRequest,
         pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
-        step: Duration,
+        step: Step,
     ) -> Result<BatchPutAnswers> {
         check_batch_put(&request)?;
         Ok(BatchPutAnswers::start(&self.core, request, pacer, deadline, step).await)
@@ -233,7 +235,7 @@ impl Dispatcher {
         keys: BoxStream<'static, Bytes>,
         step: Duration,
     ) -> BoxStream<'static, v1::BatchGetResult> {
-        batch::get_stream(&self.core, keys, step)
+        batch::get_stream(&self.core, keys, step.into())
     }
 
     pub(crate) fn put_stream(
@@ -241,6 +243,6 @@ impl Dispatcher {
         operations: BoxStream<'static, v1::BatchOperation>,
         step: Duration,
     ) -> BoxStream<'static, v1::BatchPutResult> {
-        batch::put_stream(&self.core, operations, step)
+        batch::put_stream(&self.core, operations, step.into())
     }
 }

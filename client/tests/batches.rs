@@ -1,5 +1,7 @@
 //! Batches: order, limits, failures of single operations, and shards that move meanwhile.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tonic::Status;
@@ -76,7 +78,7 @@ async fn operations_on_one_key_keep_their_order() {
             for turn in 0.. {
                 state.lock().move_shard(format!("key00{}00", turn % 10).as_bytes(), turn % 3 + 1);
                 state.lock().split(format!("key00{}33", turn % 10).as_bytes());
-                tokio::time::sleep(std::time::Duration::from_millis(3)).await;
+                tokio::time::sleep(Duration::from_millis(3)).await;
             }
         })
     };
@@ -163,4 +165,38 @@ async fn an_endless_stream_takes_a_bounded_part_ahead() {
     let taken = taken.load(std::sync::atomic::Ordering::SeqCst);
     assert!(taken <= 10 * 4096, "{taken}");
     assert!(fake.calls("batch_put") > 0);
+}
+
+#[tokio::test]
+async fn a_lost_server_is_waited_for_once_in_a_frame() {
+    let (fake, client) = three().await;
+    (0..5).for_each(|_| fake.fault("batch_put", Fault::Hang));
+    // Each key that comes again begins a segment.
+    let keys = ["a", "a", "b", "b", "c", "c"];
+    let puts = keys.map(|key| Operation::put_if_absent(key, "1"));
+    let results = client.with_deadline(Duration::from_secs(1)).batch_put(puts).await;
+    let unknown: Vec<_> = results.into_iter().map(|it| it.unwrap_err().is_unknown()).collect();
+    assert_eq!(unknown, [true, false, false, false, false, false]);
+    assert_eq!(fake.calls("batch_put"), 1);
+}
+
+#[tokio::test]
+async fn a_server_that_refuses_is_waited_for_once_in_a_frame() {
+    let (fake, client) = three().await;
+    for retry_after_ms in [60_000, 1] {
+        fake.fault("batch_put", Fault::FailAll(ApiError::unavailable("later", retry_after_ms)));
+    }
+    let results = client.batch_put(["a"; 3].map(|key| Operation::put_if_absent(key, "1"))).await;
+    assert!(results.iter().map(Result::is_ok).eq([false, false, true]), "{results:?}");
+}
+
+#[tokio::test]
+async fn a_server_that_hangs_is_not_mistaken_for_another_one() {
+    let (fake, client) = three().await;
+    let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    fake.state.lock().move_node(2, mute.local_addr().unwrap().to_string());
+    // The second segment has keys of both.
+    let puts = ["a", "a", "key00200", "a"].map(|key| Operation::put_if_absent(key, "1"));
+    let results = client.with_deadline(Duration::from_secs(1)).batch_put(puts).await;
+    assert!(results.iter().map(Result::is_ok).eq([true, true, false, true]), "{results:?}");
 }

@@ -1,14 +1,16 @@
-//! How long a caller waits: its `grpc-timeout` ("gRPC over HTTP2", Requests).
+//! How long a caller waits: its `grpc-timeout` ("gRPC over HTTP2", Requests), and how long a router may retry for it.
 //!
 //! Invariant: what cannot be read is no timeout.
 
 use std::time::Duration;
 
+use tonic::Request;
 use tonic::codegen::http::HeaderMap;
 
 use crate::{ApiError, ErrorKind};
 
 const MOST_DIGITS: usize = 8;
+const RETRY_HEADER: &str = "vmemkv-retry-ms";
 
 /// The timeout that the headers of a call name, counted from its arrival.
 pub fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
@@ -27,6 +29,17 @@ pub fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
         "n" => Some(Duration::from_nanos(count)),
         _ => None,
     }
+}
+
+/// Asks a router to retry an operation of a batch for at most this long, since the results behind it wait.
+pub fn limit_retries<T>(request: &mut Request<T>, time: Duration) {
+    let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    request.metadata_mut().insert(RETRY_HEADER, time_ms.into());
+}
+
+/// What a caller has [asked for](limit_retries).
+pub fn retry_limit_of<T>(request: &Request<T>) -> Option<Duration> {
+    request.metadata().get(RETRY_HEADER)?.to_str().ok()?.parse().ok().map(Duration::from_millis)
 }
 
 /// What a caller hears, if it still listens, once its time is up.

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, Fuse, Stream, StreamExt as _, unfold};
 use futures::{FutureExt as _, future};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 use vmemkv_proto::limits::{
     ANSWER_MAX_BYTES, ANSWER_TARGET_BYTES, MAX_BATCH_BYTES, MAX_BATCH_OPERATIONS,
 };
@@ -25,6 +24,7 @@ use super::core::Core;
 use super::frame::{FrameKind, FrameRun, Gets, Puts, PutsExtra};
 use super::gate::{GateGuard, KeyGate};
 use super::pacer::Pacer;
+use super::step::Step;
 use crate::deadline::Deadline;
 use crate::error::Error;
 
@@ -59,12 +59,12 @@ impl<K: FrameKind> Answers<K> {
         let mut budget = ErrorBudget::new();
         let mut results = Vec::new();
         let mut bytes = 0;
-        let began = Instant::now();
+        let slice = Deadline::within(SLICE);
         while bytes < ANSWER_TARGET_BYTES {
             let next = match self.held.take().or_else(|| self.run.next_at_hand()) {
                 Some(result) => Some(result),
                 None if bytes >= PASSED_ON_BYTES => break,
-                None if !results.is_empty() && began.elapsed() >= SLICE => break,
+                None if !results.is_empty() && !self.run.has_next_by(slice).await => break,
                 None => self.run.next().await,
             };
             let Some(mut result) = next else { break };
@@ -93,7 +93,7 @@ impl BatchGetAnswers {
         request: v1::BatchGetRequest,
         pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
-        step: Duration,
+        step: Step,
     ) -> Self {
         let run = FrameRun::start(core, request.keys, (), pacer, deadline, step).await;
         Self(Answers::new(request.id, run))
@@ -131,11 +131,11 @@ impl BatchPutAnswers {
         request: v1::BatchPutRequest,
         pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
-        step: Duration,
+        step: Step,
     ) -> Self {
         let id = request.id;
         if request.atomic {
-            let deadline = deadline.min(Deadline::within(step));
+            let deadline = deadline.min(Deadline::within(step.whole));
             let answers = atomic::answers(core, request, deadline).await.into_iter();
             return Self { id, answers: PutAnswers::Whole(answers) };
         }
@@ -166,7 +166,7 @@ impl fmt::Debug for BatchPutAnswers {
 pub(crate) fn get_stream(
     core: &Arc<Core>,
     keys: BoxStream<'static, Bytes>,
-    step: Duration,
+    step: Step,
 ) -> BoxStream<'static, v1::BatchGetResult> {
     let core = Arc::clone(core);
     frames::<Gets>(keys)
@@ -186,7 +186,7 @@ pub(crate) fn get_stream(
 pub(crate) fn put_stream(
     core: &Arc<Core>,
     operations: BoxStream<'static, v1::BatchOperation>,
-    step: Duration,
+    step: Step,
 ) -> BoxStream<'static, v1::BatchPutResult> {
     let core = Arc::clone(core);
     let gate = KeyGate::default();

@@ -4,6 +4,7 @@
 //! (what servers send ahead stays in the transport's windows); the writes of a key keep their [order], however often
 //! they are sent.
 
+mod given_up;
 mod kind;
 mod order;
 mod part;

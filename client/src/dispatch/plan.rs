@@ -39,6 +39,8 @@ pub(crate) struct Plan {
     call: Call,
     retry: Retry,
     deadline: Deadline,
+    /// No attempt is waited for beyond it.
+    retries_end: Deadline,
     write: bool,
     redirects: u32,
     rounds: u32,
@@ -67,6 +69,7 @@ impl Plan {
             call: Call::begin(name),
             retry: Retry::new(core.jitter.clone()),
             deadline,
+            retries_end: Deadline::none(),
             write,
             redirects: 0,
             rounds: 0,
@@ -132,6 +135,11 @@ impl Plan {
     pub(crate) fn set_deadline(&mut self, deadline: Deadline) {
         self.late = false;
         self.deadline = deadline;
+    }
+
+    /// Ends retries before the deadline; an attempt still has all the time.
+    pub(crate) fn retry_until(&mut self, end: Deadline) {
+        self.retries_end = end;
     }
 
     /// Something went well: what comes now is a new matter.
@@ -244,7 +252,7 @@ impl Plan {
 
     /// Waits as the cause's curve says, or gives up with the error.
     async fn wait(&mut self, cause: Cause, asked: Option<Duration>, error: Error) -> Result<()> {
-        match self.retry.next(cause, asked, self.deadline) {
+        match self.retry.next(cause, asked, self.deadline.min(self.retries_end)) {
             Some(wait) => {
                 vmemkv_trace::waiting(tokio::time::sleep(wait)).await;
                 Ok(())

@@ -29,6 +29,9 @@ impl Client {
     /// Writes and removes many keys; one result per operation, in order. Operations on one key are
     /// applied in their order, and those behind one that fails may fail with it. There is no order, and no
     /// atomicity, across keys: for that there is [`Client::write_atomic`].
+    ///
+    /// A write whose outcome is [unknown](crate::Outcome::Unknown) may still be on its way. If the batch takes several frames
+    /// (4096 operations each, fewer with large values), it may be applied behind a later write of its key.
     pub async fn batch_put(
         &self,
         operations: impl IntoIterator<Item = Operation>,

@@ -21,7 +21,7 @@ pub struct Checksum {
 
 impl Client {
     /// The checksum of the entries of a range. It is no snapshot: writes that run meanwhile count
-    /// or do not. The deadline bounds each shard, not the whole.
+    /// or do not. The deadline bounds each shard, not the whole; [through a router](crate::ClientBuilder::through_proxy), the whole.
     pub async fn checksum(&self, range: impl IntoKeyRange) -> Result<Checksum> {
         let (start, end) = range.into_key_range().into_wire();
         let request = v1::ChecksumRequest { start, end, ..Default::default() };

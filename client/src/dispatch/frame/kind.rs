@@ -1,15 +1,16 @@
 //! What differs between frames of reads and of writes: [`FrameKind`].
 
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{BoxStream, StreamExt as _, once, try_unfold};
-use tonic::{Status, Streaming};
+use futures::stream::{BoxStream, Stream, StreamExt as _, once, try_unfold};
+use tonic::{Request, Status, Streaming};
 use vmemkv_proto::check::{check_key, operation_bytes};
 use vmemkv_proto::convert::Write;
 use vmemkv_proto::limits::ENTRY_OVERHEAD_BYTES;
 use vmemkv_proto::v1::kv_client::KvClient;
-use vmemkv_proto::{ApiError, key_order, v1};
+use vmemkv_proto::{ApiError, key_order, timeout, v1};
 
 use crate::channel_pool::Connection;
 use crate::deadline::Deadline;
@@ -53,13 +54,14 @@ pub(crate) trait FrameKind: fmt::Debug + Sized + Send + Sync + 'static {
     fn part(extra: &Self::Extra, indexes: &[usize]) -> Self::Extra;
     /// Where single calls wait that go with such frames.
     fn gather(core: &Core) -> &Gather<Self>;
-    /// Sends a frame by itself.
+    /// Sends a frame by itself. `retries`: how long a router may retry one of its operations.
     fn send(
         connection: &Connection,
         ops: Vec<Self::Op>,
         routes: Vec<v1::RouteHint>,
         extra: Self::Extra,
         deadline: Deadline,
+        retries: Option<Duration>,
     ) -> impl Future<Output = Result<Answers<Self::Result>, Status>> + Send;
 }
 
@@ -129,11 +131,11 @@ impl FrameKind for Gets {
         routes: Vec<v1::RouteHint>,
         (): (),
         deadline: Deadline,
+        retries: Option<Duration>,
     ) -> Result<Answers<v1::BatchGetResult>, Status> {
         let frame = v1::BatchGetRequest { id: 1, keys, routes };
-        let frames = once(async { frame });
         let mut client = limited!(KvClient::new(connection.channel()));
-        let answers = client.batch_get(timed(frames, deadline)).await?;
+        let answers = client.batch_get(alone(frame, deadline, retries)).await?;
         Ok(read(answers.into_inner(), |answer| (answer.first, answer.results, answer.done)))
     }
 }
@@ -236,17 +238,30 @@ impl FrameKind for Puts {
         routes: Vec<v1::RouteHint>,
         extra: PutsExtra,
         deadline: Deadline,
+        retries: Option<Duration>,
     ) -> Result<Answers<v1::BatchPutResult>, Status> {
         let PutsExtra { request_id, serial_offsets } = extra;
         let atomic = false;
         let frame =
             v1::BatchPutRequest { id: 1, operations, atomic, request_id, routes, serial_offsets };
-        let frames = once(async { frame });
         let mut client = limited!(KvClient::new(connection.channel()));
-        let answers = client.batch_put(timed(frames, deadline)).await?;
+        let answers = client.batch_put(alone(frame, deadline, retries)).await?;
         connection.note_key_order(key_order::is_announced(&answers));
         Ok(read(answers.into_inner(), |answer| (answer.first, answer.results, answer.done)))
     }
+}
+
+/// The request of a stream that has only this frame.
+fn alone<T>(
+    frame: T,
+    deadline: Deadline,
+    retries: Option<Duration>,
+) -> Request<impl Stream<Item = T>> {
+    let mut request = timed(once(async { frame }), deadline);
+    if let Some(retries) = retries {
+        timeout::limit_retries(&mut request, retries);
+    }
+    request
 }
 
 /// The answers to the only frame of a stream. The last one is given once the stream has ended: a stream

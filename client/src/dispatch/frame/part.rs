@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream::StreamExt as _;
 use vmemkv_proto::v1;
@@ -29,6 +30,8 @@ pub(crate) struct Part<K: FrameKind> {
     source: Source<K>,
     /// It was sent with names, which its frame may have given up since.
     pub(super) was_named: bool,
+    /// One operation was waited for in vain: the others are not tried again.
+    pub(super) is_given_up: bool,
 }
 
 /// A result that has come.
@@ -52,6 +55,7 @@ impl<K: FrameKind> Part<K> {
         frame: &[K::Op],
         extra: &K::Extra,
         total: Deadline,
+        retries: Option<Duration>,
         is_follower: impl Fn(usize) -> bool,
     ) -> (Self, Vec<usize>) {
         let mut left_out = Vec::new();
@@ -63,11 +67,12 @@ impl<K: FrameKind> Part<K> {
                 left_out.extend(followers.map(|(index, _)| index));
                 members.shrink_to_fit();
             }
-            Self::open(plan, connection, &members, frame, extra, total).await
+            Self::open(plan, connection, &members, frame, extra, total, retries).await
         };
         let source = opened.await.unwrap_or_else(Source::Failed);
         let was_named = K::is_named(extra);
-        (Self { waiting: members.into(), ready: VecDeque::new(), source, was_named }, left_out)
+        let (waiting, ready) = (members.into(), VecDeque::new());
+        (Self { waiting, ready, source, was_named, is_given_up: false }, left_out)
     }
 
     async fn open(
@@ -77,6 +82,7 @@ impl<K: FrameKind> Part<K> {
         frame: &[K::Op],
         extra: &K::Extra,
         total: Deadline,
+        retries: Option<Duration>,
     ) -> Result<Source<K>, Failure> {
         if plan.deadline().has_passed() {
             return Err(Failure::not_sent(Deadline::passed(K::NAME)));
@@ -84,7 +90,9 @@ impl<K: FrameKind> Part<K> {
         let routes = hints(members.iter().map(|(_, route)| &**route));
         let indexes: Vec<_> = members.iter().map(|(index, _)| *index).collect();
         let ops = indexes.iter().map(|index| frame[*index].clone()).collect();
-        let sent = K::send(&connection, ops, routes, K::part(extra, &indexes), total);
+        // Only a router is sent no routes.
+        let retries = retries.filter(|_| routes.is_empty());
+        let sent = K::send(&connection, ops, routes, K::part(extra, &indexes), total, retries);
         let sent = plan.deadline().bound(sent).await;
         match sent {
             Some(Ok(answers)) => Ok(Source::Open { connection, answers, came: 0 }),
@@ -96,7 +104,7 @@ impl<K: FrameKind> Part<K> {
                 Err(failure)
             }
             None => {
-                connection.broken();
+                connection.silent();
                 Err(Failure::timed_out(K::NAME, K::WRITE))
             }
         }
@@ -131,7 +139,7 @@ impl<K: FrameKind> Part<K> {
                             }
                             Some(None) => nonsense::<K>(),
                             None => {
-                                connection.broken();
+                                connection.silent();
                                 Failure::timed_out(K::NAME, K::WRITE)
                             }
                         }

@@ -3,22 +3,25 @@
 //! A frame is worked on in segments, one after the other. It has only one, unless a key is written again behind a
 //! write with a condition, or it has a [`Pacer`].
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::time::Instant;
 use vmemkv_proto::ErrorKind;
 
+use super::given_up::GivenUp;
 use super::kind::FrameKind;
 use super::order::KeyOrder;
-use super::part::{Member, Part, by_owner};
+use super::part::{Member, Part, Ready, by_owner};
 use super::rules::Rules;
 use crate::deadline::Deadline;
 use crate::dispatch::core::Core;
 use crate::dispatch::failure::Failure;
 use crate::dispatch::pacer::Pacer;
 use crate::dispatch::plan::{Plan, generation_of};
+use crate::dispatch::step::Step;
 use crate::error::{Error, Outcome};
 use crate::routes::Route;
 use crate::session::Ticket;
@@ -35,7 +38,9 @@ pub(crate) struct FrameRun<K: FrameKind> {
     /// Bounds the whole, and is told to servers.
     deadline: Deadline,
     /// Bounds each result that is waited for.
-    step: Duration,
+    step: Step,
+    /// What sending has taken of the time for the next result's retries.
+    sending: Duration,
     /// The next result to give.
     next: usize,
     /// End of the segment that was sent.
@@ -43,8 +48,7 @@ pub(crate) struct FrameRun<K: FrameKind> {
     /// Per operation: the index of its part, while it is in one.
     owners: Vec<Option<usize>>,
     parts: Vec<Part<K>>,
-    /// Parts of which one operation was given up: the others are not waited for again.
-    given_up: HashSet<usize>,
+    given_up: GivenUp,
     /// Errors of operations that could not be sent at all.
     unsent: HashMap<usize, Error>,
     order: KeyOrder,
@@ -66,7 +70,7 @@ impl<K: FrameKind> FrameRun<K> {
         extra: K::Extra,
         pacer: Option<Arc<dyn Pacer>>,
         deadline: Deadline,
-        step: Duration,
+        step: Step,
     ) -> Self {
         let mut extra = extra;
         let own = K::WRITE && !K::is_named(&extra);
@@ -88,10 +92,11 @@ impl<K: FrameKind> FrameRun<K> {
             pacer,
             deadline,
             step,
+            sending: Duration::ZERO,
             next: 0,
             sent: 0,
             parts: Vec::new(),
-            given_up: HashSet::new(),
+            given_up: GivenUp::default(),
             unsent,
             order: KeyOrder::default(),
             ticket,
@@ -100,7 +105,6 @@ impl<K: FrameKind> FrameRun<K> {
             unsure: HashMap::new(),
         };
         run.plan.set_named(named);
-        run.start_step();
         run.send_segment().await;
         run
     }
@@ -120,10 +124,9 @@ impl<K: FrameKind> FrameRun<K> {
         if self.next >= self.ops.len() {
             return None;
         }
+        self.send_next().await;
+        // Not before: one server that hangs takes all the time for sending, and the others' results would not be read.
         self.start_step();
-        if self.next >= self.sent {
-            self.send_segment().await;
-        }
         let result = self.resolve(self.next).await;
         self.advance();
         Some(result)
@@ -143,16 +146,58 @@ impl<K: FrameKind> FrameRun<K> {
         Some(ready.result)
     }
 
+    /// Whether the next result comes by then and needs no other attempt than a redirect. It leaves the caller of the frame time to hear the
+    /// results before. [`next`](Self::next) itself must not be cut off: it may be sending.
+    pub(crate) async fn has_next_by(&mut self, end: Deadline) -> bool {
+        let end = end.min(self.deadline.halved()).min(Deadline::within(self.step.retries));
+        if self.next < self.ops.len() && !end.has_passed() {
+            self.send_next().await;
+        }
+        let Some(&Some(owner)) = self.owners.get(self.next) else {
+            return self.next < self.sent && self.unsent.contains_key(&self.next);
+        };
+        let filled = tokio::select! {
+            biased;
+            filled = self.parts[owner].fill(Deadline::none()) => filled,
+            () = end.passed_by() => return false,
+        };
+        let part = &self.parts[owner];
+        let is_near = |ready: &Ready<K>| {
+            let refusal = self.rules(owner).refusal(ready);
+            refusal.is_none_or(|refusal| match refusal.routing() {
+                Some(_) => !end.has_passed(),
+                None => self.given_up.is_final(&ready.route, &refusal),
+            })
+        };
+        match filled {
+            _ if part.is_given_up => true,
+            Ok(()) => part.peek().is_some_and(is_near),
+            Err(failure) => !failure.may_retry(K::WRITE && !self.named),
+        }
+    }
+
     fn advance(&mut self) {
         self.next += 1;
         if self.next == self.sent {
             self.parts.clear();
-            self.given_up.clear();
         }
     }
 
     fn start_step(&mut self) {
-        self.plan.set_deadline(self.deadline.min(Deadline::within(self.step)));
+        self.plan.set_deadline(self.deadline.min(Deadline::within(self.step.whole)));
+        let retries = self.step.retries.saturating_sub(std::mem::take(&mut self.sending));
+        self.plan.retry_until(Deadline::within(retries));
+    }
+
+    /// Sends the operation whose result comes next, and what goes with it, unless that has been done.
+    async fn send_next(&mut self) {
+        if self.next >= self.sent {
+            self.send_segment().await;
+        } else if self.owners[self.next].is_none() && !self.unsent.contains_key(&self.next) {
+            let deferred = self.order.take_deferred();
+            debug_assert_eq!(deferred.first(), Some(&self.next));
+            self.send_first(deferred).await;
+        }
     }
 
     /// Sends the segment that begins at `self.sent`.
@@ -168,7 +213,15 @@ impl<K: FrameKind> FrameRun<K> {
         let mut indexes = Vec::with_capacity(end - self.sent);
         indexes.extend(valid.take_while(|index| *index < end));
         self.sent = end;
+        self.send_first(indexes).await;
+    }
+
+    /// The first attempt for these operations, which is a step of its own.
+    async fn send_first(&mut self, indexes: Vec<usize>) {
+        let began = Instant::now();
+        self.start_step();
         self.send(indexes).await;
+        self.sending = began.elapsed();
     }
 
     async fn wait_for_portion(&mut self) {
@@ -185,7 +238,6 @@ impl<K: FrameKind> FrameRun<K> {
                 }
             }
         }
-        self.start_step();
     }
 
     /// Sends operations, given ascending, split by who owns their keys.
@@ -196,7 +248,8 @@ impl<K: FrameKind> FrameRun<K> {
         }
         let Self { plan, ops, extra, order, next, deadline, .. } = &*self;
         let is_follower = |index| order.follows(index, *next).is_some();
-        let send = |members| Part::send(plan, members, ops, extra, *deadline, is_follower);
+        let retries = self.given_up.retries_of_router(plan.deadline());
+        let send = |members| Part::send(plan, members, ops, extra, *deadline, retries, is_follower);
         let parts = join_all(by_owner(members).into_iter().map(send)).await;
         for (part, followers) in parts {
             self.keep(part);
@@ -210,7 +263,6 @@ impl<K: FrameKind> FrameRun<K> {
         for (index, _) in part.members() {
             self.owners[*index] = Some(owner);
         }
-        self.given_up.remove(&owner);
         match self.parts.get_mut(owner) {
             Some(spent) => *spent = part,
             None => self.parts.push(part),
@@ -238,7 +290,9 @@ impl<K: FrameKind> FrameRun<K> {
             } else {
                 self.plan.route(key).await
             };
-            match route.and_then(|route| self.check_doubt(index, &route).map(|()| route)) {
+            let check =
+                |route: &Route| self.check_doubt(index, route).and(self.given_up.check(route));
+            match route.and_then(|route| check(&route).map(|()| route)) {
                 Ok(route) => members.push((index, route)),
                 Err(error) => drop(self.unsent.insert(index, error)),
             }
@@ -262,9 +316,7 @@ impl<K: FrameKind> FrameRun<K> {
                 return self.fail(index, &error);
             }
             let Some(owner) = self.owners[index] else {
-                let deferred = self.order.take_deferred();
-                debug_assert_eq!(deferred.first(), Some(&index));
-                self.send(deferred).await;
+                self.send_next().await;
                 continue;
             };
             let filled = self.parts[owner].fill(self.plan.deadline()).await;
@@ -298,14 +350,18 @@ impl<K: FrameKind> FrameRun<K> {
                 continue;
             }
             self.plan.forget_unsure();
-            let after = if self.given_up.contains(&owner) {
+            let is_final =
+                self.parts[owner].is_given_up || self.given_up.is_final(&route, &failure);
+            let after = if is_final {
                 Err(failure.error().clone())
             } else {
                 self.plan.after(&key, &route, &failure).await
             };
             if let Err(error) = after {
-                if self.plan.is_late() {
-                    self.given_up.insert(owner);
+                let timed_out = !came && failure.error().kind() == ErrorKind::DeadlineExceeded;
+                if self.plan.is_late() || timed_out {
+                    self.parts[owner].is_given_up = true;
+                    self.given_up.note(&route, came);
                 }
                 if came {
                     return self.give(owner, index);

@@ -47,7 +47,7 @@ async fn exchange<K: FrameKind>(
     let ops = callers.iter().map(|caller| caller.op.clone()).collect();
     let routes = hints(callers.iter().map(|caller| &*caller.route));
     let names = names(callers);
-    let sent = K::send(&connection, ops, routes, names, deadline);
+    let sent = K::send(&connection, ops, routes, names, deadline, None);
     let sent = hear(&connection, awaited, deadline, sent);
     let Some(answers) = unless_gone(callers, sent).await else { return Ok(()) };
     let mut answers = answers?;

@@ -10,9 +10,10 @@ use futures::stream::{StreamExt as _, unfold};
 use prost::Message as _;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tonic::{Request, Status, Streaming};
-use vmemkv_client::dispatch::{BatchGetAnswers, BatchPutAnswers, KeyGate};
+use vmemkv_client::dispatch::{BatchGetAnswers, BatchPutAnswers, KeyGate, Step};
 use vmemkv_client::{Deadline, Dispatcher};
 use vmemkv_proto::check::{check_batch_get, check_batch_put};
+use vmemkv_proto::timeout::retry_limit_of;
 use vmemkv_proto::v1::batch_put_result::Result::NotApplied;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_secure::unwind::feed_frames;
@@ -38,7 +39,7 @@ pub(super) fn gets(
     stop: Stop,
     request: Request<Streaming<v1::BatchGetRequest>>,
 ) -> Answers<v1::BatchGetResponse> {
-    let (deadline, access) = (time_left(&request), Access::of(&request));
+    let (deadline, step, access) = (time_left(&request), step_of(&request), Access::of(&request));
     let (holding, frames) = (Holding::of(request.extensions()), request.into_inner());
     in_order(|order| async move {
         let mut frames = Frames { frames, stop, deadline, holding, order, check: check_batch_get };
@@ -50,7 +51,7 @@ pub(super) fn gets(
                 let (_held, keys) = (held, frame.keys.len());
                 let timed = Timed::frame(keys);
                 let sent = async {
-                    let answers = dispatcher.batch_get(frame, pacer, deadline, STEP).await?;
+                    let answers = dispatcher.batch_get(frame, pacer, deadline, step).await?;
                     send_gets(answers, keys, &holding, &out, forbidden, timed).await
                 };
                 // The servers are let go of first: the caller may never take the error.
@@ -68,7 +69,7 @@ pub(super) fn puts(
     stop: Stop,
     request: Request<Streaming<v1::BatchPutRequest>>,
 ) -> Answers<v1::BatchPutResponse> {
-    let (deadline, access) = (time_left(&request), Access::of(&request));
+    let (deadline, step, access) = (time_left(&request), step_of(&request), Access::of(&request));
     let (holding, frames) = (Holding::of(request.extensions()), request.into_inner());
     in_order(|order| async move {
         let gate = KeyGate::default();
@@ -90,7 +91,7 @@ pub(super) fn puts(
             spawn_for(out, |out| async move {
                 let sent = async {
                     let (_held, timed) = (held, Timed::frame(frame.operations.len()));
-                    let answers = dispatcher.batch_put(frame, pacer, deadline, STEP).await?;
+                    let answers = dispatcher.batch_put(frame, pacer, deadline, step).await?;
                     send_puts(answers, &holding, &out, forbidden, timed).await
                 };
                 // Whoever has gone may have put things right by another way since: what was sent is neither waited
@@ -104,6 +105,10 @@ pub(super) fn puts(
             });
         }
     })
+}
+
+fn step_of<T>(request: &Request<T>) -> Step {
+    Step { whole: STEP, retries: retry_limit_of(request).unwrap_or(STEP).min(STEP) }
 }
 
 /// The frames of a stream as they come, each with a place in the order of the answers.

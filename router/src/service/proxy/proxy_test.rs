@@ -20,6 +20,8 @@ use super::*;
 mod callers;
 #[path = "../../../../client/tests/fake/mod.rs"]
 mod fake;
+#[path = "proxy_test/servers.rs"]
+mod servers;
 #[path = "proxy_test/shards.rs"]
 mod shards;
 
