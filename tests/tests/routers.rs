@@ -64,6 +64,11 @@ fn change(
     }
 }
 
+/// Only a leader with a quorum lists the server; a follower names a dead leader for a while.
+fn is_led(status: &Value) -> bool {
+    status["nodes"][0]["state"] == "up"
+}
+
 fn has_two_shards(list: &Value) -> bool {
     list["shards"].as_array().is_some_and(|shards| shards.len() == 2)
 }
@@ -199,10 +204,7 @@ async fn a_group_of_routers_loses_restarts_and_replaces_members_under_load() -> 
     routers[lost].take().context("it runs")?.kill()?;
     let before = load.acknowledged.load(Ordering::SeqCst);
     let begun = Instant::now();
-    until(&grpc[follower], &["status"], |status| {
-        let leads = status["leader_router_id"].as_u64();
-        leads.is_some_and(|id| id != 0) && status["node_counts"]["up"] == 1
-    })?;
+    until(&grpc[follower], &["status"], is_led)?;
     println!("another leader after {:?}", begun.elapsed());
     // Any router answers what only the leader can: the one that does not lead too.
     let new_leader = leader(&places, follower)?;
@@ -264,10 +266,7 @@ async fn a_group_of_routers_loses_restarts_and_replaces_members_under_load() -> 
     ensure!(list(&place.grpc)?.len() == 3);
     // The new one counts: with it and one old router there is a quorum.
     routers[leads].take().context("it runs")?.kill()?;
-    until(&place.grpc, &["status"], |status| {
-        status["leader_router_id"].as_u64().is_some_and(|id| id != 0)
-            && status["node_counts"]["up"] == 1
-    })?;
+    until(&place.grpc, &["status"], is_led)?;
     until(&place.grpc, &["get", "through/the/proxy"], |_| true)?;
 
     load.stop.store(true, Ordering::SeqCst);
