@@ -89,7 +89,7 @@ pub(crate) use importing::Importing;
 pub(crate) use index_file::{Meta, decode, encode, encode_changes};
 pub(crate) use range_iter::{RangeItem, RangeIter};
 pub(crate) use revision_counter::RevisionCounter;
-pub(crate) use shard::Shard;
+pub(crate) use shard::{MIN_APPEND_CAPACITY, Shard};
 pub(crate) use shard_table::ShardTable;
 pub(crate) use sorted_region::{SortedCursor, SortedRegion};
 

@@ -4,6 +4,7 @@
 //! block the writer that makes them.
 
 mod closing;
+mod expirer;
 mod give_back;
 pub(crate) mod order_policy;
 mod orderer;
@@ -16,6 +17,9 @@ mod rest;
 mod scheduler;
 pub(crate) mod sharding;
 pub(crate) mod triggers;
+#[cfg(test)]
+#[cfg(not(shuttle))]
+mod unasked_test;
 
 pub(crate) use closing::close_elsewhere;
 pub(crate) use read_limit::ReadLimit;

@@ -1,7 +1,7 @@
 //! The thread that keeps dead bytes within bounds, and the disk from filling up.
 //!
-//! While there is nothing of that to do, it puts records in key order for scans,
-//! and gives idle memory back.
+//! It also deletes expired keys whose memory is needed. While there is nothing of that to do, it puts
+//! records in key order for scans, and gives idle memory back.
 //!
 //! Invariants: it never holds up reorganizes and checkpoints that others asked for; it yields to
 //! whoever works in the foreground, the less so the more is dead; it ends at the next step of
@@ -13,6 +13,7 @@ use crate::api::{Continue, DefragmentOptions};
 use crate::core::Core;
 use crate::error::Result;
 use crate::jobs::Wanted;
+use crate::jobs::expirer::Expirer;
 use crate::jobs::give_back::GiveBack;
 use crate::jobs::orderer::Orderer;
 use crate::jobs::pace::Pace;
@@ -36,6 +37,7 @@ const NICE: i32 = 10;
 pub(crate) fn run(core: &Core) {
     be_nice(NICE);
     let mut give_back = GiveBack::new(core);
+    let mut expirer = Expirer::new(Instant::now());
     let mut orderer = Orderer::new(Instant::now());
     let (mut buffers, mut gained_at) = (Buffers::default(), Instant::now());
     while !core.requests.is_closed() {
@@ -56,9 +58,14 @@ pub(crate) fn run(core: &Core) {
                 core.requests.checkpoint(Wanted::Now);
             }
         }
+        // Its deletes would wait for the space that this thread is to make.
+        let is_disk_first = step.defragment.is_some() && core.space.is_full();
+        let is_expiring =
+            !is_disk_first && core.check_writable().is_ok() && expirer.step(core, Instant::now());
         let Some(work) = step.defragment else {
             core.space.set_in_vain(false);
-            if core.check_writable().is_ok() && orderer.step(core, Instant::now()) {
+            if core.check_writable().is_ok() && (is_expiring || orderer.step(core, Instant::now()))
+            {
                 continue;
             }
             give_back.step(core);

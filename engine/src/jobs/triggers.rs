@@ -2,6 +2,7 @@
 //!
 //! Invariant: no clock, no I/O, no state.
 
+use crate::index::MIN_APPEND_CAPACITY;
 use crate::jobs::pace::{POLITE_CHECKPOINT, POLITE_MERGE};
 
 /// Entries of an append region that a scan may have to go over without a merge being asked for.
@@ -11,7 +12,7 @@ const SCANNED_ENTRIES: usize = 1 << 14;
 const SCANNED_PART: usize = 64;
 /// A merge for memory's sake must have a part like this of the shard to gain from, and so many
 /// entries: else one insert after the other would ask for one.
-const MEMORY_PART: usize = 16;
+pub(super) const MEMORY_PART: usize = 16;
 const MEMORY_ENTRIES: usize = 64;
 /// A merge while nobody writes must have a part like this of the shard to gain from, and so many entries. A recent
 /// entry takes some seven times the memory of a sorted one: this is a twentieth of the shard's.
@@ -56,8 +57,8 @@ pub(crate) enum Reorganize {
     Filling,
     /// It is large for the scans that go over it.
     Scanned,
-    /// Memory is short, and the merge frees some: an entry takes less in a sorted region, and a
-    /// tombstone nothing.
+    /// Memory is short, and the merge frees some: an entry takes less in a sorted region, a
+    /// tombstone nothing, and an append region that is mostly empty is followed by one of half the size.
     Memory,
 }
 
@@ -71,7 +72,8 @@ pub(crate) fn reorganize_is_due(sizes: &ShardSizes, memory_full: bool) -> Option
         return Some(Reorganize::Scanned);
     }
     let gain = append_entries + sizes.sorted_tombstones;
-    if memory_full && gain >= MEMORY_ENTRIES.max(sorted_entries / MEMORY_PART) {
+    let is_too_roomy = append_capacity > MIN_APPEND_CAPACITY.max(append_entries * 4);
+    if memory_full && (is_too_roomy || gain >= MEMORY_ENTRIES.max(sorted_entries / MEMORY_PART)) {
         return Some(Reorganize::Memory);
     }
     None
@@ -223,7 +225,7 @@ mod tests {
     #[test]
     fn short_memory_merges_what_it_gains_from() {
         let full = |append, tombstones, sorted| {
-            let sizes = sizes(append, 1 << 20);
+            let sizes = sizes(append, MIN_APPEND_CAPACITY);
             let sizes =
                 ShardSizes { sorted_tombstones: tombstones, sorted_entries: sorted, ..sizes };
             reorganize_is_due(&sizes, true)
@@ -233,6 +235,9 @@ mod tests {
         assert_eq!(full(0, 64, 100), Some(Reorganize::Memory));
         assert_eq!(full(50, 50, 1600), Some(Reorganize::Memory));
         assert_eq!(full(50, 49, 1600), None);
+        let roomy = sizes(0, 2 * MIN_APPEND_CAPACITY);
+        assert_eq!(reorganize_is_due(&roomy, true), Some(Reorganize::Memory));
+        assert_eq!(reorganize_is_due(&roomy, false), None);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Expiry: a value whose time has come is deleted by whoever finds it, then looked for again.
 //!
 //! A value that expires has its time in its record, and the index says that it may. Readers meet the time
-//! with the value; writers that ask whether a key is there, and defragment, look for it first. Nobody else
-//! knows of time: what has expired is a delete in log, feed, copies and index, like any other.
+//! with the value; writers that ask whether a key is there, defragment and the expirer look for it first.
+//! Nobody else knows of time: what has expired is a delete in log, feed, copies and index, like any other.
 //!
 //! Invariants:
 //! - nobody is told that a key has expired before its delete is in the log, and durable where reads are: it
@@ -14,16 +14,19 @@
 use crate::core::Core;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::{Entry, Slot};
+use crate::ops::scan::Walk;
 use crate::ops::write::record_bytes;
 use crate::stats::Counters;
 use crate::sync::WordIndex;
 use crate::sync::epoch;
-use crate::types::Lsn;
+use crate::types::{KeyRange, Lsn};
 use crate::value_log::{Access, Location};
 use crate::wal::Op;
 
 /// Most keys of one log record: so many stripes are held at once.
 const KEYS_AT_ONCE: usize = 128;
+/// Most values that one stretch of a pass reads.
+const STRETCH_KEYS: usize = 1024;
 
 /// What became of values whose time has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +37,17 @@ pub(super) enum Expired {
     Stays,
     /// Nothing will be written any more: they are not shown.
     Hidden,
+}
+
+/// What came of one stretch of a pass over the index.
+#[derive(Default)]
+pub(crate) struct Passed {
+    /// Values that were read for their time.
+    pub(crate) read: usize,
+    /// Those of them that had expired, and are gone.
+    pub(crate) deleted: usize,
+    /// Where the next stretch begins; `None`: this was the last one.
+    pub(crate) next_key: Option<Vec<u8>>,
 }
 
 impl Core {
@@ -90,6 +104,35 @@ impl Core {
                 tracing::debug!(%error, "what has expired could not be deleted before a write");
             }
         }
+    }
+
+    /// Deletes what has expired of some keys from `start` on. Passes over shards that take no writes now, and
+    /// values that cannot be read.
+    pub(crate) fn expire_from(&self, start: Vec<u8>) -> Result<Passed> {
+        let now_ms = self.store.options.clock.now_ms();
+        let mut keys = Vec::new();
+        let walked = self.walk_all(&KeyRange::new(start, ""), |visited| {
+            if visited.entry.may_expire()
+                && visited.shard.gate.check_write(visited.shard.id).is_ok()
+                && let Slot::Value(at) = visited.entry.decode()
+                && self.store.value_log.any_expired_near(Location(at), now_ms)
+            {
+                keys.push(visited.key.to_vec());
+            }
+            Ok(if keys.len() == STRETCH_KEYS { Walk::Stop } else { Walk::On })
+        })?;
+        let read = keys.len();
+        keys.retain(|key| self.has_expired(key).unwrap_or(false));
+        let due = keys.len();
+        let deleted = match self.expire(keys) {
+            Ok(Expired::Deleted(_)) => due,
+            // Their shard may have left meanwhile, which is no reason to end the pass.
+            outcome => {
+                tracing::debug!(?outcome, "expired keys are left to the next pass");
+                0
+            }
+        };
+        Ok(Passed { read, deleted, next_key: (!walked.done).then_some(walked.covered_to) })
     }
 
     /// Whether the value of a key is there and has expired. Reads it only if it may.

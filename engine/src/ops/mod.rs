@@ -10,7 +10,7 @@ pub(crate) mod defragment;
 mod delete_range;
 #[cfg(test)]
 mod delete_range_test;
-mod expire;
+pub(crate) mod expire;
 #[cfg(test)]
 mod expire_test;
 mod get;
@@ -21,6 +21,8 @@ mod look_ahead;
 mod merge;
 pub(crate) mod moves;
 mod policy;
+#[cfg(test)]
+mod policy_test;
 mod reorganize;
 #[cfg(test)]
 mod reorganize_test;

@@ -141,10 +141,10 @@ fn size_of(shard: &Shard) -> Size {
     Size { bytes: shard.live_bytes(), entries }
 }
 
-/// Whether deletes that no merge has seen make a shard look much larger than it is. Without writes
-/// nothing else would make it small.
+/// Whether deletes that no merge has seen may make a shard look twice as large as it is. Without
+/// writes nothing else would make it small.
 fn hides_deletes(shard: &Shard) -> bool {
-    let bundle = shard.load();
-    let deletes = bundle.active.tombstones() as u64;
-    deletes > 0 && deletes * 2 >= size_of(shard).entries
+    // A delete of a frozen shard is an entry of its own, and that of its key still counts too.
+    let surplus = 2 * shard.load().active.tombstones() as u64;
+    surplus > 0 && surplus * 2 >= size_of(shard).entries
 }

@@ -43,7 +43,7 @@ impl Core {
     }
 
     /// Merges the append regions that are worth it, for as long as the log ends at `lsn` and no other job waits.
-    /// Without writes nothing else would.
+    /// Without writes nothing else would, nor ask for the checkpoint that many deletes wait for.
     pub(crate) fn reorganize_at_rest(&self, lsn: Lsn) -> Result<()> {
         let is_at_rest = || {
             self.wal.appended_lsn() == lsn
@@ -51,14 +51,44 @@ impl Core {
                 && !self.requests.any_waits()
                 && !self.requests.is_closed()
         };
+        // On a full disk they are the reclaimer's business.
+        let may_checkpoint = || !self.checkpointing.is_locked() && !self.space.is_full();
         for shard in self.store.shards_in_turn().take_while(|_| is_at_rest()) {
             let is_due = self.is_merged_at_rest(&shard.load());
             if is_due && let Some(structural) = shard.structural.try_lock() {
                 Counters::add(&self.store.counters.reorganizes_early, 1);
                 self.reorganize_held(&shard, 1, structural)?;
+            } else if shard.gate.is_open() && shard.load().is_dirty() && may_checkpoint() {
+                self.checkpoint_for_deletes(&shard);
             }
         }
         Ok(())
+    }
+
+    /// Asks for the merges that free memory, if that is full. A refused insert asks only for its own shard's.
+    pub(crate) fn ask_for_memory(&self) {
+        if !self.memory.is_full() || self.check_writable().is_err() {
+            return;
+        }
+        for shard in self.store.table.load_full().shards() {
+            if shard.gate.serves() && self.reorganize_is_due(&shard.load()).is_some() {
+                self.requests.reorganize(shard);
+            }
+        }
+    }
+
+    /// Asks for a checkpoint if many tombstones of a shard's sorted region wait for one.
+    fn checkpoint_for_deletes(&self, shard: &Shard) {
+        let ShardSizes { sorted_tombstones, sorted_entries, .. } = sizes(&shard.load());
+        if self.store.options.background
+            && triggers::deletes_want_checkpoint(
+                sorted_tombstones,
+                sorted_entries,
+                self.memory.is_full(),
+            )
+        {
+            self.requests.checkpoint(Wanted::Now);
+        }
     }
 
     fn is_merged_at_rest(&self, bundle: &Bundle) -> bool {
@@ -104,13 +134,7 @@ impl Core {
         shard.publish_merged(merged, true)?;
         self.recount_memory();
         drop(merging);
-        let sorted = Arc::clone(&shard.load().sorted);
-        let (waiting, entries) = (sorted.tombstones(), sorted.len());
-        if self.store.options.background
-            && triggers::deletes_want_checkpoint(waiting, entries, self.memory.is_full())
-        {
-            self.requests.checkpoint(Wanted::Now);
-        }
+        self.checkpoint_for_deletes(shard);
         let (counters, took_us) = (&self.store.counters, started.elapsed().as_micros() as u64);
         Counters::add(&counters.reorganizes, 1);
         Counters::add(&counters.reorganize_us, took_us);

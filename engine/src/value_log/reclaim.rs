@@ -169,6 +169,12 @@ impl ValueLog {
         (location.offset() / self.segment_bytes) as u32
     }
 
+    /// Whether any record in the segment of a location is known to have expired.
+    pub(crate) fn any_expired_near(&self, location: Location, now_ms: u64) -> bool {
+        let segment = self.segment(self.segment_of(location));
+        segment.is_some_and(|segment| segment.expiries.expired(now_ms) > 0)
+    }
+
     /// Where in its segment a location lies.
     pub(crate) fn offset_in_segment(&self, location: Location) -> u64 {
         location.offset() % self.segment_bytes
