@@ -85,6 +85,7 @@ impl Drop for Held<'_> {
         self.let_log_go();
         self.let_index_go();
         self.0.store.value_log.let_go(None);
+        self.0.space.note_leftovers();
         self.0.backups.runs.store(false, Ordering::Release);
     }
 }

@@ -65,7 +65,11 @@ impl Core {
         self.look_at_disk();
         let attempt = committed.next_attempt;
         committed.next_attempt = CheckpointId(attempt.0 + 1);
+        let had_leftovers = self.space.take_leftovers();
         let result = self.attempt(attempt, &mut committed, control);
+        if result.is_err() && had_leftovers {
+            self.space.note_leftovers();
+        }
         if result.is_err() && self.wal.poisoned().is_none() {
             // Nothing was renamed: the files of this attempt are nobody's, and on a full disk they
             // are what the next attempt lacks. Poisoned, the new manifest may be there: keep all.

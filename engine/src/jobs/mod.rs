@@ -12,6 +12,9 @@ pub(crate) mod pace;
 mod read_limit;
 mod reclaim_policy;
 mod reclaimer;
+#[cfg(test)]
+#[cfg(not(shuttle))]
+mod reclaimer_test;
 mod requests;
 mod rest;
 mod scheduler;

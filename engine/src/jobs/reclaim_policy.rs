@@ -10,12 +10,16 @@
 //! of the reserve it takes no more than two segments before a checkpoint gives some back.
 
 /// Sizes at one moment, in bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(crate) struct Situation {
     /// Dead bytes of the value log.
     pub(crate) dead: u64,
-    /// Of those, what lies in segments that can be emptied and is at least [`LEAST_RATIO`] of them.
+    /// Of those, what lies in segments that can be emptied and is at least `min_dead_ratio` of them.
     pub(crate) reclaimable: u64,
+    /// See [`min_dead_ratio`].
+    pub(crate) min_dead_ratio: f64,
+    /// A checkpoint would give back files of index or log, and no write is going to ask for one.
+    pub(crate) has_leftovers: bool,
     /// Segments without live bytes, which the next checkpoint frees.
     pub(crate) emptied: u64,
     /// Log since the last checkpoint; the next one gives back what of it is whole segments.
@@ -54,16 +58,24 @@ pub(crate) struct Defragment {
 }
 
 /// A segment less dead than this is not worth it even on a full disk.
-pub(crate) const LEAST_RATIO: f64 = 0.03;
+const LEAST_RATIO: f64 = 0.03;
+/// Nor is one whose copy would not be smaller by so much.
+const LEAST_GAIN: f64 = 0.01;
 /// The part of the time that is spent when headroom has just become short.
 const LEAST_DUTY: f64 = 0.25;
+
+/// The least part of a segment that must be dead, where copies leave `padding_ratio` of their space unused.
+pub(crate) fn min_dead_ratio(padding_ratio: f64) -> f64 {
+    LEAST_RATIO.max(padding_ratio + LEAST_GAIN)
+}
 
 /// What to do next.
 pub(crate) fn decide(now: &Situation) -> Step {
     let is_slow = now.headroom < now.slow_below;
     // Segments fill up one by one: less than one is no gain.
     let worth = if now.headroom < now.slow_below / 2 { 1 } else { now.segment };
-    let frees = is_slow && now.emptied >= worth || now.emptied >= now.reclaim_below;
+    let frees =
+        is_slow && (now.emptied >= worth || now.has_leftovers) || now.emptied >= now.reclaim_below;
     let log = now.log.saturating_sub(now.log_segment);
     let coming = now.headroom.saturating_add(now.emptied).saturating_add(log);
     // With little headroom copies take what is kept for them, and no more: the checkpoint needs the
@@ -74,7 +86,7 @@ pub(crate) fn decide(now: &Situation) -> Step {
         // All of the time from a third on.
         let duty = if is_slow { 1.0 } else { (LEAST_DUTY + 2.25 * missing).min(1.0) };
         // A segment at a time: the next one may be another by then.
-        let work = Defragment { min_dead_ratio: LEAST_RATIO, max_bytes: now.segment, duty };
+        let work = Defragment { min_dead_ratio: now.min_dead_ratio, max_bytes: now.segment, duty };
         return Step { checkpoint: frees, defragment: Some(work) };
     }
     // Perhaps what is dead is in the tail. Not for less than a segment, else a checkpoint follows the
@@ -95,6 +107,8 @@ mod tests {
     const ROOMY: Situation = Situation {
         dead: 300 * MIB,
         reclaimable: 250 * MIB,
+        min_dead_ratio: LEAST_RATIO,
+        has_leftovers: false,
         emptied: 0,
         log: MIB,
         log_segment: MIB,

@@ -17,7 +17,7 @@ use crate::jobs::expirer::Expirer;
 use crate::jobs::give_back::GiveBack;
 use crate::jobs::orderer::Orderer;
 use crate::jobs::pace::Pace;
-use crate::jobs::reclaim_policy::{Defragment, LEAST_RATIO, Situation, Step, decide};
+use crate::jobs::reclaim_policy::{Defragment, Situation, Step, decide, min_dead_ratio};
 use crate::ops::defragment::Buffers;
 use crate::value_log::SegmentUse;
 
@@ -53,6 +53,7 @@ pub(crate) fn run(core: &Core) {
             if step.defragment.is_none() && core.space.is_full() {
                 if let Err(error) = core.checkpoint() {
                     tracing::warn!(%error, "a checkpoint to give space back failed");
+                    core.requests.pause(IN_VAIN);
                 }
             } else {
                 core.requests.checkpoint(Wanted::Now);
@@ -107,7 +108,8 @@ impl Core {
         let disk = self.look();
         let log = &self.store.value_log;
         let values = log.stats();
-        let is_worth = |dead: u64, used: u64| dead as f64 >= used as f64 * LEAST_RATIO;
+        let min_dead_ratio = min_dead_ratio(log.padding_ratio());
+        let is_worth = |dead: u64, used: u64| dead as f64 >= used as f64 * min_dead_ratio;
         let reclaimable = log
             .candidates()
             .iter()
@@ -117,6 +119,9 @@ impl Core {
         Situation {
             dead: values.dead_bytes,
             reclaimable,
+            min_dead_ratio,
+            has_leftovers: self.space.has_leftovers()
+                || self.space.is_full() && self.checkpoint_is_due(),
             emptied: log.empty_bytes(),
             log: self.wal.bytes_since_checkpoint(),
             log_segment: self.store.options.wal_segment_bytes,
@@ -129,7 +134,7 @@ impl Core {
     }
 
     /// Empties segments; whether any were.
-    fn reclaim(&self, work: Defragment, buffers: &mut Buffers) -> Result<bool> {
+    pub(super) fn reclaim(&self, work: Defragment, buffers: &mut Buffers) -> Result<bool> {
         let Defragment { min_dead_ratio, max_bytes, duty } = work;
         // Asked anew each time: writers may have come to wait.
         let duty = || if self.space.slows_writers() { 1.0 } else { duty };

@@ -78,6 +78,8 @@ pub(crate) struct Space {
     is_short: AtomicBool,
     /// The last attempt to reclaim dead space has gained nothing.
     in_vain: AtomicBool,
+    /// Files of index or log may have lost their use since the last checkpoint began.
+    has_leftovers: AtomicBool,
     /// The least that was free on the disk since the value log found no room; the highest number: it
     /// did.
     least_without_room: AtomicU64,
@@ -111,6 +113,7 @@ impl Space {
             least_in_debt: 0.into(),
             is_short: false.into(),
             in_vain: false.into(),
+            has_leftovers: false.into(),
             least_without_room: u64::MAX.into(),
             stirs: 0.into(),
             index_pending: 0.into(),
@@ -207,6 +210,22 @@ impl Space {
         let least = if found_none { before.min(free) } else { u64::MAX };
         self.least_without_room.store(least, Ordering::Relaxed);
         found_none && free - least >= segment
+    }
+
+    /// Files of index or log have lost their use, and go with the next checkpoint.
+    pub(crate) fn note_leftovers(&self) {
+        // Release: with `take_leftovers`, so that its checkpoint sees them let go.
+        self.has_leftovers.store(true, Ordering::Release);
+    }
+
+    /// Whether there are such. Relaxed: a hint.
+    pub(crate) fn has_leftovers(&self) -> bool {
+        self.has_leftovers.load(Ordering::Relaxed)
+    }
+
+    /// The same for a checkpoint that begins, and is to remove them. Acquire: with `note_leftovers`.
+    pub(crate) fn take_leftovers(&self) -> bool {
+        self.has_leftovers.swap(false, Ordering::Acquire)
     }
 
     /// Takes over whether an attempt to reclaim dead space has gained nothing.

@@ -26,6 +26,8 @@ use crate::io::{File, sync_in_pieces};
 /// Bytes of one write of large records. Others go by the page, for the reason that
 /// [`write_by_page`](super::tail::write_by_page) has.
 const LARGE_WRITE_BYTES: u64 = 256 << 10;
+/// Padding is averaged over at least so many pages: that of a few is chance.
+const PADDING_PAGES: u64 = 256;
 
 /// The part of a batch that lies in one segment, in bytes of the segment.
 struct Piece {
@@ -51,6 +53,8 @@ pub(crate) struct CopyBatch<'a> {
     pieces: Vec<Piece>,
     buffer: Vec<u8>,
     records: u64,
+    /// Bytes between them.
+    padding: u64,
 }
 
 impl ValueLog {
@@ -58,7 +62,14 @@ impl ValueLog {
     pub(crate) fn begin_copy(&self, mut buffer: Vec<u8>) -> CopyBatch<'_> {
         debug_assert!(self.tail.lock().copying.is_empty(), "one batch at a time");
         buffer.clear();
-        CopyBatch { log: self, pieces: Vec::new(), buffer, records: 0 }
+        CopyBatch { log: self, pieces: Vec::new(), buffer, records: 0, padding: 0 }
+    }
+
+    /// The largest part of their space that copies have left unused since the open: about a sixteenth at most.
+    /// It counts as dead, but to copy them once more gains none of it.
+    pub(crate) fn padding_ratio(&self) -> f64 {
+        // Relaxed: a number that orders nothing.
+        self.copy_padding.load(Ordering::Relaxed) as f64 / PAGE as f64
     }
 }
 
@@ -72,6 +83,7 @@ impl CopyBatch<'_> {
             if let Some(piece) = self.pieces.last_mut()
                 && let Some(start) = place(u64::from(piece.end), len, bytes)
             {
+                self.padding += start - u64::from(piece.end);
                 piece.end = (start + len) as u32;
                 self.records += 1;
                 let in_buffer = piece.start + (start as u32 - piece.from) as usize;
@@ -130,6 +142,8 @@ impl CopyBatch<'_> {
             log.unsynced.failed.store(true, Ordering::Relaxed);
             Error::sync(file.path(), &error)
         };
+        let pages = (self.buffer.len() as u64 / PAGE).max(PADDING_PAGES);
+        log.copy_padding.fetch_max(self.padding / pages, Ordering::Relaxed);
         let are_large = self.buffer.len() as u64 >= self.records * LARGE_RECORD_BYTES;
         let write_bytes = if are_large { LARGE_WRITE_BYTES } else { PAGE };
         let hands_over = are_large && is_urgent;

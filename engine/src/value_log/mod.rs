@@ -127,6 +127,8 @@ pub(crate) struct ValueLog {
     allocated: AtomicU64,
     /// What of it was in the last base that was synced.
     settled: AtomicU64,
+    /// The most that a batch of copies has left unused of a page, on average, in bytes.
+    copy_padding: AtomicU64,
     /// Reads of keys that went to the disk, and which of them stay in memory.
     get_admission: Admission,
     /// The same of scans.

@@ -95,6 +95,7 @@ impl ValueLog {
             reserve_bytes: 0.into(),
             allocated: 0.into(),
             settled: 0.into(),
+            copy_padding: 0.into(),
             get_admission: Admission::default(),
             scan_admission: Admission::default(),
             clock: options.clock.clone(),

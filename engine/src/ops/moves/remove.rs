@@ -73,7 +73,7 @@ impl Core {
     }
 
     /// Removes an instance that lives this life; false when it does not any more.
-    pub(super) fn remove(&self, id: ShardId, instance: InstanceId, life: Life) -> Result<bool> {
+    pub(crate) fn remove(&self, id: ShardId, instance: InstanceId, life: Life) -> Result<bool> {
         let mut removed = None;
         let result = self.change_table(0, &[id], &mut |_, table, shards| {
             let shard = &shards[0];
@@ -100,6 +100,7 @@ impl Core {
             (result, Some(shard)) => {
                 // 3. Also if the log has failed: it is out of the table.
                 self.store.bury(shard);
+                self.space.note_leftovers();
                 self.recount_memory();
                 result.map(|_| true)
             }
