@@ -6,6 +6,7 @@ use super::reclaim_policy::decide;
 use crate::BackupOptions;
 use crate::api::Condition;
 use crate::core::Core;
+use crate::error::ErrorKind;
 use crate::io::OsDisk;
 use crate::io::testing::FaultDisk;
 use crate::ops::defragment::Buffers;
@@ -24,6 +25,7 @@ impl Bench {
         let dir = tempfile::tempdir().unwrap();
         let disk = FaultDisk::new(Arc::new(OsDisk::new(dir.path())));
         let options = Options {
+            background: true,
             value_segment_bytes: 9 << 20,
             wal_segment_bytes: 1 << 20,
             wal_keep_bytes: 0,
@@ -88,4 +90,24 @@ fn the_end_of_a_backup_brings_a_checkpoint() {
     let core = &bench.core;
     core.backup(&BackupOptions::default(), &mut |_| core.checkpoint().map(drop)).unwrap();
     bench.assert_checkpoint_when_full();
+}
+
+#[test]
+fn only_one_put_waits_for_space_that_does_not_come() {
+    let Bench { core, disk, _dir } = Bench::new(12, 1 << 20);
+    for key in 1..12 {
+        core.delete(&name(key), &Condition::None).unwrap();
+    }
+    disk.set_free_bytes(Some(1 << 20));
+    core.look_at_disk();
+    let waits = || {
+        let waited_us = || core.store.counters.snapshot().stalls_disk_us;
+        let before = waited_us();
+        let refusal = core.put(b"new", &[1; 100], &Condition::None).unwrap_err();
+        assert_eq!(refusal.kind(), ErrorKind::DiskFull);
+        waited_us() > before
+    };
+    assert_eq!([waits(), waits()], [true, false]);
+    core.delete(&name(0), &Condition::None).unwrap();
+    assert!(waits(), "a delete is new hope");
 }

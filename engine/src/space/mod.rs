@@ -10,6 +10,7 @@ mod look;
 #[cfg(all(test, not(shuttle)))]
 mod look_test;
 mod reserves;
+mod wait;
 
 use std::time::{Duration, Instant};
 
@@ -27,15 +28,10 @@ pub use log_hold::LogHold;
 use log_hold::LogHolds;
 pub(crate) use look::Found;
 use reserves::{most_checkpoint_bytes, value_segment_bytes, wal_segment_bytes};
+pub(crate) use wait::Wait;
 
 /// How often the disk is looked at while puts are refused.
 const AGAIN: Duration = Duration::from_millis(20);
-/// Longest wait of a put for space while none is reclaimed.
-const MOST_WAIT: Duration = Duration::from_secs(2);
-/// The same when the last attempt to reclaim some has gained nothing.
-const MOST_WAIT_IN_VAIN: Duration = Duration::from_millis(500);
-/// Longest wait of a put for space.
-const MOST_WAIT_IN_ALL: Duration = Duration::from_secs(5);
 /// One step of that wait.
 const STEP: Duration = Duration::from_millis(5);
 /// Longest wait of a write for the log's next attempt to make a segment, when the disk has room.
@@ -80,6 +76,8 @@ pub(crate) struct Space {
     in_vain: AtomicBool,
     /// Files of index or log may have lost their use since the last checkpoint began.
     has_leftovers: AtomicBool,
+    /// What had been reclaimed and logged, together, when a [`Wait`] last ended without progress.
+    hopeless_at: AtomicU64,
     /// The least that was free on the disk since the value log found no room; the highest number: it
     /// did.
     least_without_room: AtomicU64,
@@ -114,6 +112,7 @@ impl Space {
             is_short: false.into(),
             in_vain: false.into(),
             has_leftovers: false.into(),
+            hopeless_at: u64::MAX.into(),
             least_without_room: u64::MAX.into(),
             stirs: 0.into(),
             index_pending: 0.into(),
@@ -260,33 +259,6 @@ pub(crate) fn scaled(options: Options, total: u64) -> Options {
 /// they share a group of the log.
 fn until_tick(now_us: u64, pause_us: u64) -> u64 {
     pause_us - now_us % pause_us.max(1)
-}
-
-/// A put's wait for space.
-pub(crate) struct Wait {
-    began: Instant,
-    /// What had been reclaimed when last some more was, and when that was.
-    reclaimed: u64,
-    progress: Instant,
-}
-
-impl Wait {
-    fn begin(core: &Core) -> Self {
-        let now = Instant::now();
-        Self { began: now, reclaimed: core.reclaimed(), progress: now }
-    }
-
-    /// Whether there is hope: space was reclaimed a short while ago.
-    fn goes_on(&mut self, core: &Core) -> bool {
-        let reclaimed = core.reclaimed();
-        if reclaimed != std::mem::replace(&mut self.reclaimed, reclaimed) {
-            self.progress = Instant::now();
-        }
-        // Relaxed: a hint.
-        let in_vain = core.space.in_vain.load(Ordering::Relaxed);
-        let most = if in_vain { MOST_WAIT_IN_VAIN } else { MOST_WAIT };
-        self.progress.elapsed() < most && self.began.elapsed() < MOST_WAIT_IN_ALL
-    }
 }
 
 impl Core {
