@@ -193,7 +193,7 @@ pub enum Command {
     Get(cmd::get::GetArgs),
     /// Write a key
     Put(cmd::put::PutArgs),
-    /// Remove a key
+    /// Remove a key, or all keys with a prefix
     Delete(cmd::delete::DeleteArgs),
     /// Add to a counter
     Increment(cmd::increment::IncrementArgs),

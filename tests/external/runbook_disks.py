@@ -27,7 +27,7 @@ def full_disk(site):
     told = admin.run(site.take("Slow disk"))
     check(re.search(r"syncs .* each, the longest ", told), f"no times of syncs: {told}")
     fill(admin)
-    # As text its second line would be a key that has to stay.
+    # Its second line is a key that has to stay.
     admin.run("vmemkv put --encoding hex " + b"old:\nm".hex() + " 00")
     admin.run("head -c 2000000 /dev/urandom >value")
     refusal = ""

@@ -1,6 +1,10 @@
-//! `vmemkv delete`: removes a key.
+//! `vmemkv delete`: removes a key, or all keys with a prefix.
 //!
-//! Invariant: a key that was not there is no failure; a condition that does not hold is exit status 1.
+//! Invariants: a key that was not there is no failure; a condition that does not hold is exit status 1; an empty
+//! prefix, which an unset variable of a script makes, deletes nothing.
+
+use std::pin::pin;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use vmemkv_client::DeleteOptions;
@@ -10,29 +14,39 @@ use super::put::not_applied;
 use crate::context::{Context, client_failure};
 use crate::encoding::Encoding;
 use crate::failure::{Failure, Result};
+use crate::range::RangeArgs;
+
+/// How often it says that it is still at work.
+const NOTE_EVERY: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
 Examples:
   vmemkv delete user:1
-  vmemkv delete lock --if-value me      only if I hold it";
+  vmemkv delete lock --if-value me      only if I hold it
+  vmemkv delete --prefix old:           all that `vmemkv count --prefix old:` counts";
 
 /// Flags of `vmemkv delete`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct DeleteArgs {
     /// The key
-    pub key: String,
+    #[arg(required_unless_present = "prefix")]
+    pub key: Option<String>,
+    /// Instead, all keys that begin with this. Not atomic: if it fails, some may be gone; run it again
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["key", "if_value"])]
+    pub prefix: Option<String>,
     /// Only if the key has this value
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     pub if_value: Option<String>,
-    /// How key and value are written
+    /// How key, prefix and value are written
     #[arg(long, value_enum, default_value_t, value_name = "ENCODING")]
     pub encoding: Encoding,
 }
 
 /// Runs the command.
 pub async fn run(args: &DeleteArgs, context: &Context) -> Result {
-    let key = key_argument(args.encoding, &args.key)?;
+    let Some(key) = &args.key else { return delete_prefix(args, context).await };
+    let key = key_argument(args.encoding, key)?;
     let mut options = DeleteOptions::new();
     if let Some(text) = &args.if_value {
         let value = args.encoding.decode("--if-value", text).map_err(Failure::usage)?;
@@ -48,4 +62,30 @@ pub async fn run(args: &DeleteArgs, context: &Context) -> Result {
         || serde_json::json!({ "applied": true, "existed": existed }),
         || if existed { "deleted" } else { "there was no such key" }.to_owned(),
     )
+}
+
+async fn delete_prefix(args: &DeleteArgs, context: &Context) -> Result {
+    let flags = RangeArgs { prefix: args.prefix.clone(), ..RangeArgs::default() };
+    let range = flags.to_range(args.encoding)?;
+    if range.start().is_empty() {
+        return Err(Failure::usage(
+            "--prefix is empty, which would delete all keys: give at least one byte",
+        ));
+    }
+    let (client, began) = (context.client().await?, Instant::now());
+    let mut deleting = pin!(client.delete_range(range));
+    let deleted = loop {
+        if let Ok(deleted) = tokio::time::timeout(NOTE_EVERY, &mut deleting).await {
+            break deleted.map_err(client_failure)?;
+        }
+        let seconds = began.elapsed().as_secs();
+        context.output.note(if context.output.is_json() {
+            serde_json::json!({ "waited_s": seconds }).to_string()
+        } else {
+            format!("delete: {seconds} s so far")
+        });
+    };
+    context
+        .output
+        .either(|| serde_json::json!({ "deleted": deleted }), || format!("deleted {deleted}"))
 }

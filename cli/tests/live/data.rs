@@ -32,6 +32,22 @@ fn keys_are_written_read_and_removed() {
 }
 
 #[test]
+fn a_prefix_is_deleted_and_nothing_else() {
+    let service = Service::start();
+    for key in ["old", "old:", "old:1", "old:\nm", "old;"] {
+        service.run(&["put", key, "v"]).ok();
+    }
+    assert!(service.run(&["delete", "--prefix", ""]).fails(2).contains("all keys"));
+    for wrong in [&[][..], &["old", "--prefix", "o"], &["--prefix", "o", "--if-value", "w"]] {
+        assert_eq!(service.run(&[&["delete"], wrong].concat()).code, Some(2), "{wrong:?}");
+    }
+    assert_eq!(service.run(&["delete", "--prefix", "old:"]).ok(), "deleted 3\n");
+    assert_eq!(service.run(&["scan", "--keys-only"]).ok(), "old\nold;\n");
+    let in_hex = service.run(&["delete", "--prefix", "6f", "--encoding", "hex", "--json"]);
+    assert_eq!(in_hex.json()["deleted"], 2);
+}
+
+#[test]
 fn keys_expire() {
     let service = Service::start();
     assert_eq!(service.run(&["put", "a", "b", "--ttl", "2h"]).ok(), "ok\n");
