@@ -5,8 +5,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tonic::Request;
-use vmemkv_proto::convert::KeyRange;
+use vmemkv_proto::check::invalid;
+use vmemkv_proto::convert::{KeyRange, Scan};
+use vmemkv_proto::limits::MAX_BOUND_BYTES;
 use vmemkv_proto::v1::batch_operation::Operation;
 use vmemkv_proto::{ApiError, ErrorKind, v1};
 
@@ -46,6 +49,24 @@ impl Access {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Where a scan of a batch begins, as it was asked for, and the scan, unless it is wrong or forbidden. Both are small:
+    /// they share no memory with the request, and a bound that is too long is not repeated.
+    pub fn scan_of_batch(&self, request: v1::BatchScanRequest) -> (Bytes, Result<Scan, ApiError>) {
+        let Some(mut scan) = request.scan else {
+            return (Bytes::new(), Err(invalid("scan", "is missing")));
+        };
+        let fits = |bound: &Bytes| bound.len() <= MAX_BOUND_BYTES;
+        for bound in [&mut scan.start, &mut scan.end, &mut scan.prefix] {
+            if fits(bound) {
+                *bound = Bytes::copy_from_slice(bound);
+            }
+        }
+        let begin = if scan.reverse { &scan.end } else { &scan.start };
+        let begin = if fits(begin) { begin.clone() } else { Bytes::new() };
+        let allowed = |scan: Scan| self.range(Role::Read, &scan.range).map(|()| scan);
+        (begin, Scan::try_from(scan).and_then(allowed))
     }
 
     /// Refuses who may not do an operation of a frame of writes.
@@ -104,4 +125,22 @@ impl Access {
 pub(crate) fn refusal(holder: &Holder, role: Role, what: &str) -> ApiError {
     let message = format!("token {:?} has no role {} for {what}", holder.name, role.name());
     ApiError::new(ErrorKind::PermissionDenied, message).with_not_applied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_of_a_batch_keeps_nothing_of_its_message() {
+        let message = Bytes::from(vec![7; 1 << 20]);
+        for (bytes, repeated) in [(1, 1), (message.len(), 0)] {
+            let [start, end, prefix] = [bytes, 3, 2].map(|bytes| message.slice(..bytes));
+            let scan = Some(v1::ScanRequest { start, end, prefix, ..Default::default() });
+            let (begin, scan) =
+                Access::default().scan_of_batch(v1::BatchScanRequest { id: 1, scan });
+            assert!(message.is_unique());
+            assert_eq!((begin.len(), scan.is_ok()), (repeated, repeated > 0));
+        }
+    }
 }

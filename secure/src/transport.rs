@@ -3,6 +3,7 @@
 //! Invariant: a connection and its `calls` share one task; at a port, the answers of one `turn` share one write (`outbox`).
 
 mod calls;
+pub mod encoded;
 #[cfg(feature = "serve")]
 mod incoming;
 #[cfg(feature = "serve")]

@@ -15,8 +15,9 @@ use http::{Request, Response};
 use tonic::body::Body;
 use tonic::service::Routes;
 use tower::{Service, service_fn};
+use vmemkv_secure::transport::encoded;
 
-use self::kv::{KvService, encoded};
+use self::kv::KvService;
 use self::node::NodeService;
 use self::node_admin::NodeAdminService;
 use crate::node::Node;

@@ -27,3 +27,4 @@ mod tls;
 mod tokens;
 mod torture;
 mod watch;
+mod watch_memory;

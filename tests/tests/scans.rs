@@ -36,7 +36,7 @@ pub(crate) fn own_memory(pid: u32) -> Result<u64> {
 }
 
 /// Where a server answers.
-fn address_of(pair: &Pair, at: usize) -> Result<String> {
+pub(crate) fn address_of(pair: &Pair, at: usize) -> Result<String> {
     let list = pair.command(&["node", "list"])?;
     let mut nodes = list["nodes"].as_array().into_iter().flatten();
     let node = nodes.find(|node| node["node_id"] == pair.nodes[at]);

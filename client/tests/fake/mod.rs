@@ -21,9 +21,11 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
+use tower::util::MapResponseLayer;
 use vmemkv_proto::limits::MAX_MESSAGE_BYTES;
 use vmemkv_proto::v1::kv_server::{Kv, KvServer};
 use vmemkv_proto::v1::router_server::RouterServer;
+use vmemkv_secure::transport::encoded;
 
 pub use self::door::Farewell;
 pub use self::kv::FakeKv;
@@ -156,7 +158,8 @@ pub async fn serve(kv: impl Kv) -> (SocketAddr, JoinHandle<()>) {
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let task = tokio::spawn(async move {
-        let server = Server::builder().max_concurrent_streams(MAX_STREAMS).add_service(service);
+        let server = Server::builder().max_concurrent_streams(MAX_STREAMS);
+        let server = server.layer(MapResponseLayer::new(encoded::unwrap)).add_service(service);
         server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
     });
     (address, task)

@@ -14,6 +14,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 use vmemkv_proto::{method_paths, v1};
+use vmemkv_secure::transport::encoded;
 use vmemkv_secure::unwind::caught_call;
 use vmemkv_secure::{Buffers, CallPlaces, Caller, Pace};
 use vmemkv_trace::CallLog;
@@ -176,7 +177,7 @@ where
         let call = caught_call(&mut self.inner, request);
         Box::pin(async move {
             match call.await {
-                Ok(response) => Ok(counted.answer(response)),
+                Ok(response) => Ok(counted.answer(encoded::unwrap(response))),
                 Err(error) => {
                     counted.fail();
                     Err(error)

@@ -13,7 +13,6 @@ mod checksum;
 mod delete_range;
 #[cfg(test)]
 mod deletes_test;
-pub(crate) mod encoded;
 mod frame_writer;
 mod get_answer;
 mod increment;
@@ -31,18 +30,17 @@ mod write;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use vmemkv_engine::RequestId;
 use vmemkv_proto::check::{check_request_id, invalid};
 use vmemkv_proto::v1::kv_server::{Kv, KvServer};
 use vmemkv_proto::v1::routing_error::Kind;
 use vmemkv_proto::{ApiError, ErrorKind, key_order, v1};
+use vmemkv_secure::transport::encoded::{self, Placeholder, encode};
 use vmemkv_secure::{Holding, JudgedKv};
 
 use self::caller::Caller;
 pub use self::get_answer::BATCH_GET_MESSAGE_BYTES;
-use self::pipeline::Ordered;
 use super::TRANSPORT_MESSAGE_BYTES;
 use crate::metrics::Metrics;
 use crate::node::Node;
@@ -134,7 +132,7 @@ impl Kv for KvService {
         self.answer(delete_range::delete_range(&self.node, request.into_inner()).await)
     }
 
-    type BatchGetStream = encoded::Placeholder<v1::BatchGetResponse>;
+    type BatchGetStream = Placeholder<v1::BatchGetResponse>;
 
     async fn batch_get(
         &self,
@@ -144,44 +142,44 @@ impl Kv for KvService {
         Ok(encoded::response(batch_get::serve(caller, request.into_inner())))
     }
 
-    type BatchPutStream = Ordered<v1::BatchPutResponse>;
+    type BatchPutStream = Placeholder<v1::BatchPutResponse>;
 
     async fn batch_put(
         &self,
         request: Request<Streaming<v1::BatchPutRequest>>,
     ) -> Result<Response<Self::BatchPutStream>, Status> {
         let caller = Caller::of(&self.node, &request);
-        Ok(key_order::announce(batch_put::serve(caller, request.into_inner())))
+        Ok(encode(key_order::announce(batch_put::serve(caller, request.into_inner()))))
     }
 
-    type ScanStream = ReceiverStream<Result<v1::ScanResponse, Status>>;
+    type ScanStream = Placeholder<v1::ScanResponse>;
 
     async fn scan(
         &self,
         request: Request<v1::ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
         let caller = Caller::of(&self.node, &request);
-        self.answer(scan::serve(caller, request.into_inner()))
+        self.answer(scan::serve(caller, request.into_inner())).map(encode)
     }
 
-    type BatchScanStream = ReceiverStream<Result<v1::BatchScanResponse, Status>>;
+    type BatchScanStream = Placeholder<v1::BatchScanResponse>;
 
     async fn batch_scan(
         &self,
         request: Request<Streaming<v1::BatchScanRequest>>,
     ) -> Result<Response<Self::BatchScanStream>, Status> {
         let caller = Caller::of(&self.node, &request);
-        Ok(Response::new(batch_scan::serve(caller, request.into_inner())))
+        Ok(encode(Response::new(batch_scan::serve(caller, request.into_inner()))))
     }
 
-    type WatchStream = ReceiverStream<Result<v1::WatchResponse, Status>>;
+    type WatchStream = Placeholder<v1::WatchResponse>;
 
     async fn watch(
         &self,
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let caller = Caller::of(&self.node, &request);
-        self.answer(watch::serve(caller, request.into_inner()))
+        self.answer(watch::serve(caller, request.into_inner())).map(encode)
     }
 
     async fn increment(

@@ -88,6 +88,18 @@ async fn unread_answers_of_any_kind_are_shed_beyond_a_share() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn unread_results_count_though_their_frames_were_tiny() {
+    let fixture = small().await;
+    let mut client = narrow(&fixture).await;
+    let operations = vec![v1::BatchOperation::default(); 4096];
+    let frames = vec![v1::BatchPutRequest { operations, ..Default::default() }; 16];
+    let unread = client.batch_put(tokio_stream::iter(frames)).await.unwrap();
+    eventually(async || fixture.metric("vmemkv_rpc_buffer_bytes").await > 2 << 20).await;
+    drop(unread);
+    all_is_free(&fixture).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_condition_whose_value_has_no_room_fails_itself_only() {
     let fixture = small().await;
     let mut client = narrow(&fixture).await;

@@ -1,7 +1,10 @@
 //! [`Part`]: a range within one shard, followed at whoever owns it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
+use prost::Message as _;
 use tonic::Streaming;
 use vmemkv_proto::convert::{KeyRange, WatchToken};
 use vmemkv_proto::v1;
@@ -16,6 +19,11 @@ use crate::error::Result;
 use crate::limited;
 use crate::remote_routers::timed;
 use crate::routes::Route;
+
+/// tonic's decoder keeps the memory of its largest message. So a stream that has had one of this size is replaced, once
+/// none has come for [`RENEW_AFTER`]: a router has thousands, which live for weeks.
+const LARGE_BYTES: usize = 256 << 10;
+const RENEW_AFTER: Duration = Duration::from_secs(5);
 
 /// A part of a range that is watched.
 pub(super) struct Part {
@@ -33,6 +41,8 @@ struct Open {
     connection: Connection,
     route: Arc<Route>,
     answers: Streaming<v1::WatchResponse>,
+    /// When it is replaced: see [`LARGE_BYTES`].
+    renewal: Deadline,
 }
 
 /// What comes of a part.
@@ -82,9 +92,22 @@ impl Part {
                 }
                 continue;
             };
-            let failure = match self.deadline.bound(open.answers.message()).await {
+            let next = tokio::select! {
+                biased;
+                next = self.deadline.bound(open.answers.message()) => next,
+                () = open.renewal.passed_by() => {
+                    self.open = None;
+                    continue;
+                }
+            };
+            let failure = match next {
                 Some(Ok(Some(answer))) => {
-                    let token = WatchToken::decode(&answer.token)?.within(&self.range)?;
+                    if answer.encoded_len() >= LARGE_BYTES {
+                        open.renewal = Deadline::within(RENEW_AFTER);
+                    }
+                    // A copy: the original shares the memory of its whole message.
+                    let token = Bytes::copy_from_slice(&answer.token);
+                    let token = WatchToken::decode(&token)?.within(&self.range)?;
                     // The first answer repeats the token: by itself it is no reason for another quick attempt.
                     if self.token.as_ref() != Some(&token) {
                         self.plan.progressed();
@@ -135,7 +158,12 @@ impl Part {
         match self.deadline.bound(client.watch(timed(request, self.deadline))).await {
             Some(Ok(answers)) => {
                 let answers = answers.into_inner();
-                Ok(Open { connection, route: Arc::clone(route), answers })
+                Ok(Open {
+                    connection,
+                    route: Arc::clone(route),
+                    answers,
+                    renewal: Deadline::none(),
+                })
             }
             Some(Err(status)) => {
                 let failure = Failure::of_status(&status, false);

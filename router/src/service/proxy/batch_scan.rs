@@ -14,10 +14,8 @@ use tokio::sync::mpsc::channel;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 use vmemkv_client::{Deadline, Dispatcher};
-use vmemkv_proto::check::invalid;
-use vmemkv_proto::convert::Scan;
-use vmemkv_proto::{ApiError, v1};
-use vmemkv_secure::{Access, Holding, Role};
+use vmemkv_proto::v1;
+use vmemkv_secure::{Access, Holding};
 use vmemkv_trace::Timed;
 
 use super::STEP;
@@ -55,9 +53,9 @@ pub(super) fn serve(
                 Ok(Some(request)) => {
                     drop(holding.take_request());
                     let id = request.id;
-                    let (begin, scan) = checked(&access, request);
+                    let (begin, scan) = access.scan_of_batch(request);
                     let scan = match scan {
-                        Ok(scan) => scan,
+                        Ok(scan) => scan.into_wire(),
                         Err(error) => {
                             send_error(&out, id, begin, error.to_wire()).await;
                             continue;
@@ -93,20 +91,6 @@ pub(super) fn serve(
         }
     });
     ReceiverStream::new(answers)
-}
-
-/// Where the scan begins, and the scan.
-fn checked(
-    access: &Access,
-    request: v1::BatchScanRequest,
-) -> (Bytes, Result<v1::ScanRequest, ApiError>) {
-    let Some(scan) = request.scan else {
-        return (Bytes::new(), Err(invalid("scan", "is missing")));
-    };
-    let begin = if scan.reverse { scan.end.clone() } else { scan.start.clone() };
-    let checked = Scan::try_from(scan.clone());
-    let checked = checked.and_then(|checked| access.range(Role::Read, &checked.range));
-    (begin, checked.map(|()| scan))
 }
 
 async fn run(

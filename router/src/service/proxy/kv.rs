@@ -5,18 +5,19 @@ use tonic::{Request, Response, Status, Streaming};
 use vmemkv_proto::convert::Scan;
 use vmemkv_proto::{key_order, v1};
 use vmemkv_secure::Holding;
+use vmemkv_secure::transport::encoded::{Placeholder, encode};
 use vmemkv_trace::Timed;
 
-use super::{Answers, CHECKSUM_STEP, Proxy, STEP, batch_scan, bounded, frames, outlet};
+use super::{CHECKSUM_STEP, Proxy, STEP, batch_scan, bounded, frames, outlet};
 use crate::service::time_left::time_left;
 
 #[tonic::async_trait]
 impl v1::kv_server::Kv for Proxy {
-    type BatchGetStream = Answers<v1::BatchGetResponse>;
-    type BatchPutStream = Answers<v1::BatchPutResponse>;
-    type ScanStream = Answers<v1::ScanResponse>;
-    type BatchScanStream = Answers<v1::BatchScanResponse>;
-    type WatchStream = Answers<v1::WatchResponse>;
+    type BatchGetStream = Placeholder<v1::BatchGetResponse>;
+    type BatchPutStream = Placeholder<v1::BatchPutResponse>;
+    type ScanStream = Placeholder<v1::ScanResponse>;
+    type BatchScanStream = Placeholder<v1::BatchScanResponse>;
+    type WatchStream = Placeholder<v1::WatchResponse>;
 
     async fn get(
         &self,
@@ -61,14 +62,18 @@ impl v1::kv_server::Kv for Proxy {
         &self,
         request: Request<Streaming<v1::BatchGetRequest>>,
     ) -> Result<Response<Self::BatchGetStream>, Status> {
-        Ok(Response::new(frames::gets(self.dispatcher.clone(), self.stop.clone(), request)))
+        Ok(encode(Response::new(frames::gets(self.dispatcher.clone(), self.stop.clone(), request))))
     }
 
     async fn batch_put(
         &self,
         request: Request<Streaming<v1::BatchPutRequest>>,
     ) -> Result<Response<Self::BatchPutStream>, Status> {
-        Ok(key_order::announce(frames::puts(self.dispatcher.clone(), self.stop.clone(), request)))
+        Ok(encode(key_order::announce(frames::puts(
+            self.dispatcher.clone(),
+            self.stop.clone(),
+            request,
+        ))))
     }
 
     async fn scan(
@@ -83,7 +88,7 @@ impl v1::kv_server::Kv for Proxy {
         let mut timed = Timed::frame(1);
         let chunks = self.dispatcher.scan(request, deadline, STEP).map_err(Status::from);
         let chunks = chunks.inspect(move |_| timed.answered());
-        Ok(Response::new(self.stop.end(outlet::relay(holding, chunks)).boxed()))
+        Ok(encode(Response::new(self.stop.end(outlet::relay(holding, chunks)).boxed())))
     }
 
     async fn batch_scan(
@@ -91,7 +96,7 @@ impl v1::kv_server::Kv for Proxy {
         request: Request<Streaming<v1::BatchScanRequest>>,
     ) -> Result<Response<Self::BatchScanStream>, Status> {
         let answers = batch_scan::serve(self.dispatcher.clone(), request);
-        Ok(Response::new(self.stop.end(answers).boxed()))
+        Ok(encode(Response::new(self.stop.end(answers).boxed())))
     }
 
     async fn watch(
@@ -102,7 +107,7 @@ impl v1::kv_server::Kv for Proxy {
         let holding = Holding::of(request.extensions());
         let request = request.into_inner();
         let events = self.dispatcher.watch(request, deadline).await?.map_err(Status::from);
-        Ok(Response::new(self.stop.end(outlet::relay(holding, events)).boxed()))
+        Ok(encode(Response::new(self.stop.end(outlet::relay(holding, events)).boxed())))
     }
 
     async fn increment(

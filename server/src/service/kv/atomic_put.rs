@@ -1,7 +1,8 @@
 //! Atomic frames of BatchPut: one record of the log, or nothing.
 //!
 //! Invariants: what is wrong with one operation, or keeps it from being applied, is the result of each; the
-//! keys are checked against the shards, and written, under one admission.
+//! keys are checked against the shards, and written, under one admission; a frame that nobody waits for any more when its
+//! turn comes is not applied.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use vmemkv_proto::convert::Write;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_trace::Trace;
 
-use super::caller::Caller;
+use super::caller::{Caller, Stop};
+use super::frame_writer::Out;
 use super::request_id;
 use super::write::{condition, hold_met, is_put};
 use crate::engine_error::{self, Effect};
@@ -32,22 +34,27 @@ pub(super) async fn apply(
     engine: &Arc<Engine>,
     admission: Admission,
     frame: v1::BatchPutRequest,
-) -> Result<Outcomes, ApiError> {
-    let (node, count) = (&caller.node, frame.operations.len());
+    out: Out,
+) -> Result<Outcomes, Stop> {
+    let count = frame.operations.len();
     let class = Class::of_writes(frame.operations.iter().any(is_put));
     let job = {
-        let (node, engine) = (Arc::clone(node), Arc::clone(engine));
-        let (trace, holding) = (Trace::current(), caller.holding.clone());
+        let (caller, engine, trace) = (caller.clone(), Arc::clone(engine), Trace::current());
         move || {
+            caller.check()?;
+            if out.is_closed() {
+                return Err(Stop::Gone);
+            }
             let _applying = trace.phase("apply").with_keys(count);
-            let written = write(&node, &engine, &admission, frame);
+            let written = write(&caller.node, &engine, &admission, frame);
             drop(admission);
-            let written = written?;
-            let met = written.refused.as_ref().and_then(|refused| refused.current.as_deref());
-            hold_met(&holding, met).map(|()| written)
+            Ok(written.and_then(|written| {
+                let met = written.refused.as_ref().and_then(|refused| refused.current.as_deref());
+                hold_met(&caller.holding, met).map(|()| written)
+            }))
         }
     };
-    Ok(outcomes(node.pool.run(class, job).await?, count))
+    Ok(outcomes(caller.node.pool.run(class, job).await??, count))
 }
 
 fn write(

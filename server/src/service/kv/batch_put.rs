@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use tokio::sync::mpsc::Sender;
+use futures::{Stream, TryStreamExt as _};
 use tonic::{Status, Streaming};
 use vmemkv_engine::{Engine, Lsn, RequestId, Written};
 use vmemkv_proto::check::check_batch_put;
@@ -24,8 +24,8 @@ use vmemkv_secure::{Access, Holding};
 use vmemkv_trace::Trace;
 
 use super::caller::{Caller, Gone, Stop};
-use super::frame_writer::{FrameWriter, SLICE};
-use super::pipeline::{Frame, Ordered, answer_frames};
+use super::frame_writer::{FrameWriter, Out, SLICE};
+use super::pipeline::{Frame, answer_frames};
 use super::write::{self, hold_met, is_put};
 use super::{atomic_put, portion, request_id};
 use crate::engine_error::{self, Effect};
@@ -41,8 +41,8 @@ type Outcome = Result<Written, ApiError>;
 pub(super) fn serve(
     caller: Caller,
     frames: Streaming<v1::BatchPutRequest>,
-) -> Ordered<v1::BatchPutResponse> {
-    answer_frames(caller, frames, begin)
+) -> impl Stream<Item = Result<v1::BatchPutResponse, Status>> {
+    answer_frames(caller, frames, begin).map_ok(|answer| answer.message)
 }
 
 impl Frame for v1::BatchPutRequest {
@@ -66,7 +66,7 @@ pub(super) async fn begin(
     caller: Caller,
     frame: v1::BatchPutRequest,
     first_portion: usize,
-    out: Sender<Result<v1::BatchPutResponse, Status>>,
+    out: Out,
 ) -> Result<impl Future<Output = ()> + Send + 'static, Stop> {
     let applied = apply_frame(&caller, frame, first_portion, out).await?;
     Ok(finish(caller, applied))
@@ -97,21 +97,21 @@ async fn apply_frame(
     caller: &Caller,
     frame: v1::BatchPutRequest,
     first_portion: usize,
-    out: Sender<Result<v1::BatchPutResponse, Status>>,
+    out: Out,
 ) -> Result<Applied, Stop> {
     caller.check()?;
     let node = &caller.node;
     let mut admission = node.ownership.admit()?;
     let engine = node.engine()?;
     Metrics::count(&node.metrics.batch_put_frames);
-    let writer = FrameWriter::new(frame.id, frame.operations.len(), out);
+    let writer = FrameWriter::new(frame.id, frame.operations.len(), &caller.holding, out.clone())?;
     let mut applied = Applied { engine, writer, outcomes: Vec::new(), refused_by: None };
     if let Err(refused) = caller.access.atomic(&frame) {
         applied.outcomes = vec![Err(refused); frame.operations.len()];
         return Ok(applied);
     }
     if frame.atomic {
-        let outcomes = atomic_put::apply(caller, &applied.engine, admission, frame).await?;
+        let outcomes = atomic_put::apply(caller, &applied.engine, admission, frame, out).await?;
         (applied.outcomes, applied.refused_by) = (outcomes.all, outcomes.refused_by);
         return Ok(applied);
     }
@@ -146,11 +146,12 @@ async fn apply_frame(
         let job = {
             let (node, engine) = (Arc::clone(node), Arc::clone(&applied.engine));
             let (admission, routes) = (admission.clone(), Arc::clone(&routes));
-            let (trace, deadline) = (Trace::current(), caller.deadline);
+            let (trace, deadline, out) = (Trace::current(), caller.deadline, out.clone());
             move || {
                 let _applying = trace.phase("apply").with_keys(operations.left());
                 let until = Instant::now() + SLICE;
-                let is_time = || Instant::now() >= until || deadline.has_passed();
+                let is_time =
+                    || Instant::now() >= until || deadline.has_passed() || out.is_closed();
                 let outcomes =
                     apply_some(&node, &engine, &admission, &routes, &mut operations, is_time);
                 (outcomes, operations)

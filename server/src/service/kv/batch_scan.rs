@@ -12,11 +12,9 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, Sender};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
-use vmemkv_proto::check::invalid;
 use vmemkv_proto::convert::Scan;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_secure::unwind::feed;
-use vmemkv_secure::{Access, Role};
 
 use super::caller::{Caller, Stop};
 use super::scan::{ScanPart, ScanRun};
@@ -52,7 +50,7 @@ async fn read_requests(caller: Caller, mut requests: Streaming<v1::BatchScanRequ
                 // It is small once it is checked.
                 drop(caller.holding.take_request());
                 let id = request.id;
-                let (begin, scan) = checked(&caller.access, request);
+                let (begin, scan) = caller.access.scan_of_batch(request);
                 let scan = match scan {
                     Ok(scan) => scan,
                     Err(error) => {
@@ -81,17 +79,6 @@ async fn read_requests(caller: Caller, mut requests: Streaming<v1::BatchScanRequ
             Err(error) => return caller.fail(&out, &error).await,
         }
     }
-}
-
-/// Where the scan begins, as it was asked for, and the scan.
-fn checked(access: &Access, request: v1::BatchScanRequest) -> (Bytes, Result<Scan, ApiError>) {
-    let Some(scan) = request.scan else {
-        return (Bytes::new(), Err(invalid("scan", "is missing")));
-    };
-    let begin = if scan.reverse { scan.end.clone() } else { scan.start.clone() };
-    let scan =
-        Scan::try_from(scan).and_then(|scan| access.range(Role::Read, &scan.range).map(|()| scan));
-    (begin, scan)
 }
 
 async fn run(caller: Caller, id: u64, begin: Bytes, scan: Scan, out: Out) {

@@ -1,19 +1,15 @@
 //! Deletes while puts wait for space.
 
-use std::sync::{Arc, mpsc as threads};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use vmemkv_engine::{Condition, Engine, Options};
 use vmemkv_proto::v1;
 use vmemkv_proto::v1::batch_operation::Operation;
-use vmemkv_secure::Access;
 
-use super::caller::Caller;
-use super::scan_test::node;
+use super::scan_test::{node, occupy, waiting};
 use super::{batch_put, delete_range, point};
 use crate::io_pool::Class;
-use crate::layers::Deadline;
 
 /// Field fault 7: on a full disk each put waits for space, and many callers put. Nobody could make room if
 /// deletes waited behind all of them.
@@ -25,24 +21,7 @@ async fn ff07_deletes_do_not_wait_behind_puts_that_wait_for_space() {
         engine.put(key.as_bytes(), b"v", &Condition::None).unwrap();
     }
     let node = node(engine);
-    // As many as there are threads for them.
-    let (began, mut begun) = mpsc::unbounded_channel();
-    let mut puts = Vec::new();
-    for _ in 0..node.config.io_threads {
-        let (end, ended) = threads::channel::<()>();
-        puts.push(end);
-        let (node, began) = (Arc::clone(&node), began.clone());
-        tokio::spawn(async move {
-            let put = move || {
-                began.send(()).unwrap();
-                ended.recv()
-            };
-            node.pool.run(Class::Write, put).await
-        });
-    }
-    for _ in &puts {
-        begun.recv().await.unwrap();
-    }
+    let puts = occupy(&node, Class::Write).await;
     let deletes = async {
         let one = v1::DeleteRequest { key: "a".into(), ..Default::default() };
         assert!(point::delete(&node, one).await.unwrap().existed);
@@ -54,12 +33,9 @@ async fn ff07_deletes_do_not_wait_behind_puts_that_wait_for_space() {
             let operation = Some(Operation::Delete(delete));
             let operations = vec![v1::BatchOperation { operation }];
             let frame = v1::BatchPutRequest { operations, atomic, ..Default::default() };
-            let (deadline, access) = (Deadline::default(), Access::default());
-            let holding = vmemkv_secure::Holding::new(&node.buffers, Arc::default());
-            let caller = Caller { node: Arc::clone(&node), deadline, access, holding };
             let (out, mut answers) = mpsc::channel(1);
-            batch_put::begin(caller, frame, 1, out).await.unwrap().await;
-            assert!(answers.recv().await.unwrap().unwrap().results[0].existed);
+            batch_put::begin(waiting(&node, "1H"), frame, 1, out).await.unwrap().await;
+            assert!(answers.recv().await.unwrap().unwrap().message.results[0].existed);
         }
     };
     let deleted = tokio::time::timeout(Duration::from_secs(20), deletes).await;

@@ -2,7 +2,8 @@
 //!
 //! Invariants: results go out in the order they are given; a message holds at most
 //! [`ANSWER_TARGET_BYTES`], unless a single result is larger; the last one, and no other, says
-//! `done`; errors of one frame share one budget for their texts.
+//! `done`; errors of one frame share one budget for their texts; the results of a long frame count among the buffers
+//! until the transport takes its last message.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use vmemkv_proto::limits::{ANSWER_TARGET_BYTES, ENTRY_OVERHEAD_BYTES};
 use vmemkv_proto::status::ErrorBudget;
 use vmemkv_proto::v1::batch_put_result;
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::{Held, Holding};
 use vmemkv_trace::Timed;
 
 use super::caller::Gone;
@@ -20,6 +22,18 @@ use super::caller::Gone;
 /// A frame that takes longer is answered bit by bit: each put is slowed down while space is short, and each key may
 /// wait for a busy disk, so that thousands take longer than their caller waits for a word.
 pub(super) const SLICE: Duration = Duration::from_millis(500);
+
+/// So many results are not worth counting among the buffers.
+const FEW_RESULTS: usize = 64;
+
+/// A message that waits for the transport.
+pub(super) struct Answer {
+    pub(super) message: v1::BatchPutResponse,
+    _held: Option<Held>,
+}
+
+/// Where the messages of a frame go.
+pub(super) type Out = Sender<Result<Answer, Status>>;
 
 /// Collects results and sends them.
 pub(super) struct FrameWriter {
@@ -29,18 +43,23 @@ pub(super) struct FrameWriter {
     results: Vec<v1::BatchPutResult>,
     errors: ErrorBudget,
     timed: Timed,
-    out: Sender<Result<v1::BatchPutResponse, Status>>,
+    held: Option<Held>,
+    out: Out,
 }
 
 impl FrameWriter {
-    /// The answer to the frame `id` with so many operations.
+    /// The answer to the frame `id` with so many operations, if there is room for it: a result may take fifty times
+    /// the bytes of its operation.
     pub(super) fn new(
         id: u64,
         operations: usize,
-        out: Sender<Result<v1::BatchPutResponse, Status>>,
-    ) -> Self {
+        holding: &Holding,
+        out: Out,
+    ) -> Result<Self, ApiError> {
+        let bytes = operations * size_of::<v1::BatchPutResult>();
+        let held = (operations > FEW_RESULTS).then(|| holding.hold_aside(bytes)).transpose()?;
         let (errors, timed) = (ErrorBudget::new(), Timed::frame(operations));
-        Self { id, first: 0, bytes: 0, results: Vec::new(), errors, timed, out }
+        Ok(Self { id, first: 0, bytes: 0, results: Vec::new(), errors, timed, held, out })
     }
 
     /// Adds a result; waits only if a message is full and the caller does not read.
@@ -71,8 +90,9 @@ impl FrameWriter {
     /// Waits for something, unless the caller leaves first.
     pub(super) async fn unless_gone<T>(&self, wait: impl Future<Output = T>) -> Result<T, Gone> {
         tokio::select! {
-            waited = wait => Ok(waited),
+            biased;
             () = self.out.closed() => Err(Gone),
+            waited = wait => Ok(waited),
         }
     }
 
@@ -84,7 +104,8 @@ impl FrameWriter {
     async fn send(&mut self, done: bool) -> Result<(), Gone> {
         let results = std::mem::take(&mut self.results);
         let count = results.len() as u64;
-        let answer = v1::BatchPutResponse { id: self.id, first: self.first, results, done };
+        let message = v1::BatchPutResponse { id: self.id, first: self.first, results, done };
+        let answer = Answer { message, _held: self.held.take_if(|_| done) };
         self.first += count;
         self.bytes = 0;
         self.timed.answered();
@@ -108,6 +129,10 @@ fn size_of_result(result: &v1::BatchPutResult) -> usize {
 mod tests {
     use super::*;
 
+    fn unlimited() -> Holding {
+        Holding::of(&http::Extensions::new())
+    }
+
     fn value(bytes: usize) -> v1::BatchPutResult {
         let not = v1::NotApplied { current: Some(vec![1; bytes].into()), refused_by: None };
         v1::BatchPutResult {
@@ -118,14 +143,14 @@ mod tests {
 
     async fn answers(sizes: &[usize]) -> Vec<v1::BatchPutResponse> {
         let (out, mut answers) = tokio::sync::mpsc::channel(64);
-        let mut writer = FrameWriter::new(9, sizes.len(), out);
+        let mut writer = FrameWriter::new(9, sizes.len(), &unlimited(), out).unwrap();
         for size in sizes {
             writer.push(value(*size)).await.unwrap();
         }
         writer.finish().await.unwrap();
         let mut all = Vec::new();
         while let Some(answer) = answers.recv().await {
-            all.push(answer.unwrap());
+            all.push(answer.unwrap().message);
         }
         all
     }
@@ -167,7 +192,7 @@ mod tests {
     async fn a_caller_that_has_gone_is_noticed() {
         let (out, answers) = tokio::sync::mpsc::channel(1);
         drop(answers);
-        let writer = FrameWriter::new(1, 0, out);
+        let writer = FrameWriter::new(1, 0, &unlimited(), out).unwrap();
         assert_eq!(writer.finish().await, Err(Gone));
     }
 }

@@ -16,12 +16,11 @@ use vmemkv_proto::limits::{ENTRY_OVERHEAD_BYTES, HTTP2_FRAME_BYTES};
 use vmemkv_proto::status::ErrorBudget;
 use vmemkv_proto::v1::batch_get_result;
 use vmemkv_proto::{ApiError, v1};
+use vmemkv_secure::transport::encoded::PREFIX_BYTES;
 
 /// Bytes of results in a message of BatchGet, unless one alone is larger: so many fit a frame of HTTP/2.
 pub const BATCH_GET_MESSAGE_BYTES: usize = HTTP2_FRAME_BYTES as usize - CLOSING_BYTES;
 
-/// In front of each gRPC message: whether it is compressed, and its length.
-const PREFIX_BYTES: usize = 5;
 /// `id`, `first` and `done`, at most.
 const CLOSING_BYTES: usize = 24;
 /// `BatchGetResponse.results`: field 3, with a length.

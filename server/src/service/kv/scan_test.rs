@@ -1,11 +1,13 @@
 //! Scans, checksums and frames that nobody waits for any more.
 
-use std::sync::Arc;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc as threads};
 use std::time::Duration;
 
+use futures::poll;
 use http::HeaderMap;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use vmemkv_engine::{Condition, Engine, Options};
 use vmemkv_proto::convert::Scan;
 use vmemkv_proto::{ErrorKind, v1};
@@ -16,6 +18,7 @@ use super::scan::ScanRun;
 use super::{batch_put, checksum};
 use crate::clock::ManualClock;
 use crate::config::Config;
+use crate::io_pool::Class;
 use crate::layers::Deadline;
 use crate::node::Node;
 use crate::ownership::{OwnedShard, ShardState, ShardTable};
@@ -25,7 +28,10 @@ const KEYS: usize = 100;
 
 /// A node that owns everything and has a lease.
 pub(super) fn node(engine: Engine) -> Arc<Node> {
-    let clock = Arc::new(ManualClock::default());
+    node_with(engine, Arc::default())
+}
+
+fn node_with(engine: Engine, clock: Arc<ManualClock>) -> Arc<Node> {
     let node = Node::new(Config::default(), "here:1".to_owned(), String::new(), clock, None);
     node.set_engine(engine);
     let shard = v1::Shard { shard_id: 1, epoch: 1, node_id: NODE, ..v1::Shard::default() };
@@ -36,10 +42,36 @@ pub(super) fn node(engine: Engine) -> Arc<Node> {
     Arc::new(node)
 }
 
-/// Who waits for a millisecond from now on.
-fn hasty(node: &Arc<Node>) -> Caller {
+/// Keeps all threads of a class busy, until the result is dropped.
+pub(super) async fn occupy(node: &Arc<Node>, class: Class) -> Vec<threads::Sender<()>> {
+    let mut ends = Vec::new();
+    for _ in 0..node.config.io_threads {
+        let ((began, begun), (end, ended)) = (oneshot::channel(), threads::channel());
+        let job = move || {
+            began.send(()).unwrap();
+            ended.recv()
+        };
+        let node = Arc::clone(node);
+        tokio::spawn(async move { node.pool.run(class, job).await });
+        begun.await.unwrap();
+        ends.push(end);
+    }
+    ends
+}
+
+fn puts(count: usize) -> v1::BatchPutRequest {
+    let put = |number: usize| {
+        let (key, value) = (format!("k{number:05}").into(), vec![7; 1000].into());
+        let put = v1::PutOperation { key, value, ..Default::default() };
+        v1::BatchOperation { operation: Some(v1::batch_operation::Operation::Put(put)) }
+    };
+    v1::BatchPutRequest { operations: (0..count).map(put).collect(), ..Default::default() }
+}
+
+/// Who waits for so long from now on, in the words of `grpc-timeout`.
+pub(super) fn waiting(node: &Arc<Node>, timeout: &str) -> Caller {
     let mut headers = HeaderMap::new();
-    headers.insert("grpc-timeout", "1m".parse().unwrap());
+    headers.insert("grpc-timeout", timeout.parse().unwrap());
     let (deadline, access) = (Deadline::of(&headers), Access::default());
     let holding = vmemkv_secure::Holding::new(&node.buffers, Arc::default());
     Caller { node: Arc::clone(node), deadline, access, holding }
@@ -56,7 +88,7 @@ async fn ff43_a_deadline_of_a_millisecond_ends_a_long_scan() {
         engine.put(key.as_bytes(), &[7; 100_000], &Condition::None).unwrap();
     }
     let node = node(engine);
-    let caller = hasty(&node);
+    let caller = waiting(&node, "1m");
     let scan = Scan::try_from(v1::ScanRequest::default()).unwrap();
     let (out, mut parts) = mpsc::channel(1);
     let mut run = ScanRun::new(caller, scan);
@@ -76,7 +108,7 @@ async fn ff43_a_checksum_is_not_made_after_its_deadline() {
     let engine = Engine::open(dir.path(), Options::for_tests()).unwrap();
     engine.put(b"k", b"v", &Condition::None).unwrap();
     let node = node(engine);
-    let caller = hasty(&node);
+    let caller = waiting(&node, "1m");
     caller.deadline.passed().await;
     let error = checksum::checksum(&caller, v1::ChecksumRequest::default()).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::DeadlineExceeded);
@@ -88,16 +120,48 @@ async fn ff43_a_checksum_is_not_made_after_its_deadline() {
 async fn ff43_a_deadline_of_a_millisecond_ends_a_long_frame() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(Engine::open(dir.path(), Options::for_tests()).unwrap());
-    let put = |number: usize| {
-        let (key, value) = (format!("k{number:05}").into(), vec![7; 1000].into());
-        let put = v1::PutOperation { key, value, ..Default::default() };
-        v1::BatchOperation { operation: Some(v1::batch_operation::Operation::Put(put)) }
-    };
-    let operations = (0..4096).map(put).collect();
-    let frame = v1::BatchPutRequest { operations, ..Default::default() };
+    let frame = puts(4096);
     let (out, _answers) = mpsc::channel(1);
-    let begun = batch_put::begin(hasty(&node), frame, 4096, out).await;
+    let begun = batch_put::begin(waiting(&node, "1m"), frame, 4096, out).await;
     let Err(Stop::Failed(error)) = begun else { panic!("it was done to its end") };
     assert_eq!(error.kind, ErrorKind::DeadlineExceeded);
     assert!(node.engine().unwrap().stats().counters.puts < 4096);
+}
+
+#[tokio::test]
+async fn a_frame_that_is_given_up_while_it_waits_for_a_thread_is_not_applied() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(Engine::open(dir.path(), Options::for_tests()).unwrap());
+    for (atomic, leaves) in [(false, false), (false, true), (true, false), (true, true)] {
+        let others = occupy(&node, Class::Write).await;
+        let caller = waiting(&node, if leaves { "1H" } else { "1S" });
+        let (out, mut answers) = mpsc::channel(1);
+        let frame = v1::BatchPutRequest { atomic, ..puts(1) };
+        let mut begun = pin!(batch_put::begin(caller.clone(), frame, 1, out));
+        assert!(poll!(&mut begun).is_pending());
+        match leaves {
+            true => answers.close(),
+            false => caller.deadline.passed().await,
+        }
+        drop(others);
+        assert!(begun.await.is_err(), "atomic: {atomic}, leaves: {leaves}");
+        assert_eq!(node.engine().unwrap().stats().counters.puts, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_scan_whose_lease_ends_while_it_waits_for_a_thread_holds_no_buffers() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::<ManualClock>::default());
+    let engine = Engine::open(dir.path(), Options::for_tests()).unwrap();
+    engine.put(b"k", &[7; 100_000], &Condition::None).unwrap();
+    let node = node_with(engine, Arc::clone(&clock));
+    let (others, caller) = (occupy(&node, Class::Read).await, waiting(&node, "1H"));
+    let (out, _parts) = mpsc::channel(1);
+    let mut run = ScanRun::new(caller.clone(), Scan::default());
+    let mut ended = pin!(run.deliver(&out, drop));
+    assert!(poll!(&mut ended).is_pending());
+    clock.advance(Duration::from_secs(60));
+    drop(others);
+    assert!(ended.await.is_err());
+    assert!(poll!(pin!(caller.holding.drained())).is_ready());
 }

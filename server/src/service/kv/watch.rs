@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::mpsc::{self, Sender};
+use tokio::sync::mpsc::{self, Permit, Sender};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -45,7 +45,7 @@ const REST: Duration = Duration::from_millis(5);
 pub(super) fn serve(
     caller: Caller,
     request: v1::WatchRequest,
-) -> Result<ReceiverStream<Result<v1::WatchResponse, Status>>, ApiError> {
+) -> Result<ReceiverStream<Answer>, ApiError> {
     let range = KeyRange::checked(request.start, request.end)?;
     if range.is_empty() {
         return Err(invalid("end", "must be above start, or empty"));
@@ -91,7 +91,8 @@ struct Run {
     since: Instant,
 }
 
-type Out = Sender<Result<v1::WatchResponse, Status>>;
+type Answer = Result<v1::WatchResponse, Status>;
+type Out = Sender<Answer>;
 
 impl Run {
     /// Delivers changes until there is a reason to stop.
@@ -105,6 +106,8 @@ impl Run {
             let (mut caught_up, mut is_quiet, mut part) = (true, true, 0);
             // Reading may cut a part.
             while part < self.at.parts().len() {
+                // Changes had better wait in the log than in a copy for each watcher.
+                drop(self.room(out).await?);
                 let changes = match self.read(part).await {
                     Ok(changes) => changes,
                     Err(error) => {
@@ -261,6 +264,16 @@ impl Run {
     }
 
     async fn send(&mut self, out: &Out, events: Vec<v1::WatchEvent>) -> Result<(), Stop> {
+        let answer = v1::WatchResponse { events, token: self.at.encode() };
+        let (holding, bytes) = (&self.caller.holding, prost::Message::encoded_len(&answer));
+        holding.hold_answer(bytes)?;
+        self.room(out).await.inspect_err(|_| holding.forgo_answer(bytes))?.send(Ok(answer));
+        (self.told, self.since) = (self.at.clone(), Instant::now());
+        Ok(())
+    }
+
+    /// Waits until the watcher has taken what was sent before, or cuts it.
+    async fn room<'a>(&self, out: &'a Out) -> Result<Permit<'a, Answer>, Stop> {
         let patience = Duration::from_millis(self.caller.node.config.limits.slow_watcher_ms);
         let room = self.caller.unless_stopped(timeout(patience, out.reserve())).await?;
         let Ok(room) = room else {
@@ -270,12 +283,7 @@ impl Run {
                 .with_retry_after_ms(1)
                 .into());
         };
-        let token = self.at.encode();
-        let answer = v1::WatchResponse { events, token };
-        self.caller.holding.hold_answer(prost::Message::encoded_len(&answer))?;
-        room.map_err(|_| Stop::Gone)?.send(Ok(answer));
-        (self.told, self.since) = (self.at.clone(), Instant::now());
-        Ok(())
+        room.map_err(|_| Stop::Gone)
     }
 
     /// Waits until the shard has changed, or for a while.

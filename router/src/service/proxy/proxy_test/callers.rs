@@ -1,7 +1,9 @@
 //! Callers that have gone, and callers that want to hear something.
 
 use tokio_stream::wrappers::{TcpListenerStream, UnboundedReceiverStream};
+use tower::util::MapResponseLayer;
 use vmemkv_proto::v1::kv_server::KvServer;
+use vmemkv_secure::transport::encoded;
 use vmemkv_secure::{Buffers, Holding};
 
 use super::*;
@@ -83,8 +85,9 @@ async fn with_buffers(set: &Set, limit_bytes: u64) -> KvClient<Channel> {
     });
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let server = tonic::transport::Server::builder();
-    tokio::spawn(server.serve_with_incoming(service, TcpListenerStream::new(listener)));
+    let mut server =
+        tonic::transport::Server::builder().layer(MapResponseLayer::new(encoded::unwrap));
+    tokio::spawn(server.add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));
     KvClient::connect(format!("http://{address}")).await.unwrap()
 }
 

@@ -1,35 +1,40 @@
-//! [`EncodedBody`]: answers that are in wire format already, on their way past tonic's encoder, which would copy them.
+//! Streams of answers on their way past tonic's encoder. That would copy what is in wire format already, and it keeps the
+//! memory of its largest message until its stream ends.
 //!
-//! A method answers with [`response`], and [`unwrap`], the innermost layer of the port, puts the body in its place. The
+//! A method answers with [`response`] or [`encode`], and [`unwrap`], the innermost layer of the port, puts the body in its place. The
 //! request still passes through everything that tonic and the layers check.
 //!
-//! Invariants: messages leave in their order; the body ends with one status, behind all messages before it.
+//! Invariants: messages leave in their order; the body ends with one status, behind all messages before it; nothing is
+//! kept of a message that has left.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
 use futures::stream::{self, Empty};
-use futures::{Stream, StreamExt as _};
-use http::HeaderMap;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http_body::Frame;
+use prost::Message;
 use tonic::body::Body;
+use tonic::codegen::http::{self, HeaderMap};
 use tonic::{Response, Status};
 
+/// gRPC's prefix of a message: whether it is compressed, and its length.
+pub const PREFIX_BYTES: usize = 5;
 /// Messages that are ready are joined up to this size: each piece of a body is a system call, which costs more than
 /// copying so much.
 const JOINED_BYTES: usize = 32 << 10;
 
 /// What tonic is given to encode in place of the messages.
-pub(super) type Placeholder<T> = Empty<Result<T, Status>>;
+pub type Placeholder<T> = Empty<Result<T, Status>>;
 
 /// The body, as an extension of its response, which must be `Clone` and `Sync`.
 #[derive(Clone)]
 struct Enclosed(Arc<Mutex<Option<Body>>>);
 
 /// A response of `messages`: encodings of `T`, each with gRPC's length prefix.
-pub(super) fn response<T>(
+pub fn response<T>(
     messages: impl Stream<Item = Result<Bytes, Status>> + Send + Unpin + 'static,
 ) -> Response<Placeholder<T>> {
     let body = Body::new(EncodedBody { messages: Some(messages), next: None });
@@ -38,8 +43,27 @@ pub(super) fn response<T>(
     response
 }
 
+/// A [`response`] with the same headers and messages.
+pub fn encode<T: Message + 'static>(
+    plain: Response<impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static>,
+) -> Response<Placeholder<T>> {
+    let (headers, messages, _) = plain.into_parts();
+    let mut encoded = response(messages.map_ok(|message| with_prefix(&message)));
+    *encoded.metadata_mut() = headers;
+    encoded
+}
+
+fn with_prefix(message: &impl Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+    bytes.put_u8(0);
+    bytes.put_u32(length as u32);
+    message.encode_raw(&mut bytes);
+    bytes.into()
+}
+
 /// Gives a [`response`] its body; leaves any other as it is.
-pub(crate) fn unwrap(mut response: http::Response<Body>) -> http::Response<Body> {
+pub fn unwrap(mut response: http::Response<Body>) -> http::Response<Body> {
     let enclosed = response.extensions_mut().remove::<Enclosed>();
     if let Some(body) = enclosed.and_then(|enclosed| enclosed.0.lock().ok()?.take()) {
         *response.body_mut() = body;
