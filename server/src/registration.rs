@@ -267,6 +267,8 @@ impl Member {
                         .clone(),
                     latency_p50_us: latency.p50_us,
                     latency_p99_us: latency.p99_us,
+                    index_bytes: stats.index.memory_bytes,
+                    index_budget_bytes: stats.index.budget_bytes,
                 };
                 Ok((request, next))
             })

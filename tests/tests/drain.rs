@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use vmemkv_proto::v1::GetClusterStatusResponse;
 use vmemkv_tests::load::{Load, check_all, joined, partition};
 use vmemkv_tests::{Pair, turn};
 
@@ -143,6 +144,33 @@ fn who_stops_waiting_is_told_what_goes_on() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_without_room_says_so_and_ends_once_there_is_some() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let small = [("VMEMKV_SERVER__ENGINE__CAPACITY_BYTES", "67108864")];
+    let pair = Pair::start(VMEMKV, folder.path(), &[], [&[], &small])?;
+    let (client, node) = (pair.client().await?, pair.nodes[0].to_string());
+    crate::scans::fill(&client, 60, 1 << 20).await?;
+    let began = Instant::now();
+    let until = async |is_so: fn(GetClusterStatusResponse) -> bool| loop {
+        let status = client.cluster_status().await?;
+        ensure!(began.elapsed() < PATIENCE, "{status:?}");
+        if is_so(status) {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    };
+    until(|status| status.keys == 60).await?;
+    pair.command(&["node", "drain", &node, "--no-wait"])?;
+    until(|status| status.problems.concat().contains("does not get on")).await?;
+    let told = pair.command(&["node", "drain", &node, "--timeout", "3s"]).unwrap_err().to_string();
+    ensure!(told.contains("has room for"), "{told}");
+    client.delete_range("k00001"..).await?;
+    pair.command(&["node", "drain", &node, "--timeout", "2m"])?;
+    until(|status| status.healthy).await
+}
+
 /// A node is lost with what it had: the rest of the keys is served all the time, its own begin empty, and
 /// the lost one, found again, is not let in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -174,6 +202,8 @@ async fn a_lost_node_can_be_given_up() -> Result<()> {
         ensure!(began.elapsed() < PATIENCE, "{refused}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    let shards = pair.command(&["shard", "list", "--node", &lost])?;
+    ensure!(shards["shards"][0]["note"] == "its node is down", "{shards}");
     let removed = pair.command(&force)?;
     ensure!(removed["state"] == "removed" && removed["shards"] == 0, "{removed}");
     let began = Instant::now();

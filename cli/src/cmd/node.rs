@@ -163,6 +163,7 @@ pub(super) fn to_json(node: &v1::Node) -> serde_json::Value {
         "version": node.version,
         "map_version": node.map_version,
         "engine_state": node.engine_state,
+        "drain_hindrance": node.drain_hindrance,
     })
 }
 

@@ -105,7 +105,8 @@ async fn look(context: &Context, node_id: u64) -> Result<(v1::Node, Left)> {
     let operations = admin.list_operations(context.call(request)).await?.into_inner().operations;
     let names = |it: &&v1::Operation| it.source_node_id == node_id || it.target_node_id == node_id;
     let of_node: Vec<_> = operations.iter().filter(names).collect();
-    let waits = of_node.iter().map(|it| &it.reason).find(|reason| !reason.is_empty()).cloned();
+    let mut reasons = of_node.iter().map(|it| &it.reason).chain(Some(&node.drain_hindrance));
+    let waits = reasons.find(|reason| !reason.is_empty()).cloned();
     let is_down = node.state() == v1::NodeState::Down;
     let reason = is_down.then(|| "the node is down".to_owned()).or(waits).unwrap_or_default();
     let left = Left { shards: node.shards, operations: of_node.len(), reason };

@@ -50,6 +50,8 @@ pub(crate) struct Seen {
     pub(crate) map_version: u64,
     pub(crate) disk_used_bytes: u64,
     pub(crate) capacity_bytes: u64,
+    pub(crate) index_bytes: u64,
+    pub(crate) index_budget_bytes: u64,
     pub(crate) engine_state: String,
     /// Shards above their size limit.
     pub(crate) candidates: Vec<internal::SplitCandidate>,
@@ -125,6 +127,8 @@ impl Monitor {
             map_version: heartbeat.map_version,
             disk_used_bytes: heartbeat.disk_used_bytes,
             capacity_bytes: heartbeat.capacity_bytes,
+            index_bytes: heartbeat.index_bytes,
+            index_budget_bytes: heartbeat.index_budget_bytes,
             engine_state: heartbeat.engine_state.clone(),
             candidates: candidates(heartbeat),
             latency: Latency { p50_us: heartbeat.latency_p50_us, p99_us: heartbeat.latency_p99_us },
@@ -183,6 +187,8 @@ impl Monitor {
                 healthy: seen.engine_state == HEALTHY,
                 used_bytes: seen.disk_used_bytes,
                 capacity_bytes: seen.capacity_bytes,
+                index_bytes: seen.index_bytes,
+                index_budget_bytes: seen.index_budget_bytes,
             };
             inner.nodes.iter().map(taker).collect()
         };

@@ -3,12 +3,13 @@
 //! Invariants: the part of a server is measured by live bytes, requests and shards, and grows with its
 //! capacity; a move never gives its target much more than it leaves its source ([`SLACK`]), so that nothing
 //! goes to and fro while loads are steady; of a server at most one shard moves for this reason, and none while a server is
-//! drained; a shard that was chosen is left alone for [`REST`], whatever became of it. No clock of its own.
+//! drained; a shard that was chosen is left alone for [`REST`], whatever became of it, and so are two servers between which
+//! a move has failed; no target ends [`CROWDED`], unless its source is left fuller still. No clock of its own.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use super::drains::{Leaves, Taker};
+use super::drains::{CROWDED, Leaves, Taker};
 use crate::monitor::Load;
 use crate::state::{ClusterState, Node, NodeState, OperationKind, Shard, check_free};
 
@@ -35,27 +36,46 @@ const SHARDS_COUNT: f64 = 0.2;
 pub(super) struct Balance {
     next_look: Duration,
     resting: HashMap<u64, Duration>,
+    /// Moves whose end has not been seen.
+    chosen: Vec<Leaves>,
+    /// Source and target of moves that have failed, and until when they are not paired: either may be to blame.
+    apart: HashMap<(u64, u64), Duration>,
 }
 
 /// A server with its part of everything.
 struct Part {
-    node_id: u64,
+    taker: Taker,
     /// What it has, of 1 in all.
     has: f64,
     /// What it should have, of 1 in all.
     due: f64,
-    /// It may be given shards, and not only give them away.
-    takes: bool,
+    keys: u64,
 }
 
 impl Part {
     fn fullness(&self) -> f64 {
         self.has / self.due
     }
+
+    /// Whether it has disk and memory for a shard of `source`.
+    fn has_room(&self, source: &Self, shard: &Load) -> bool {
+        let (to, from) = (&self.taker, &source.taker);
+        let disk_bytes = shard.live_bytes as f64;
+        let index_bytes = from.index_bytes as f64 * shard.keys as f64 / source.keys.max(1) as f64;
+        to.disk_with(disk_bytes) <= from.disk_with(-disk_bytes).max(CROWDED)
+            && to.memory_with(index_bytes) <= from.memory_with(-index_bytes).max(CROWDED)
+    }
 }
 
-/// The shards of each server, with their weights.
-type Owned<'a> = HashMap<u64, Vec<(&'a Shard, f64)>>;
+/// A shard with its part of everything.
+struct Weighed<'a> {
+    shard: &'a Shard,
+    load: Load,
+    weight: f64,
+}
+
+/// The shards of each server.
+type Owned<'a> = HashMap<u64, Vec<Weighed<'a>>>;
 
 /// What everything in all comes to, to weigh a shard by.
 struct Scale {
@@ -100,6 +120,7 @@ impl Balance {
         let shards = u32::try_from(state.shards.len()).unwrap_or(u32::MAX);
         self.next_look = now + LOOK_EVERY + LOOK_EVERY_PER_SHARD.saturating_mul(shards);
         self.resting.retain(|_, until| *until > now);
+        self.note_failures(state, now);
         let leaves = |node: &Node| {
             node.state == NodeState::Draining && state.shards.count_of_owner(node.node_id) > 0
         };
@@ -110,13 +131,14 @@ impl Balance {
             state.shards.iter().map(|shard| (&**shard, load(shard.shard_id))).collect();
         let scale = Scale::new(&loads);
         let mut owned: Owned<'_> = HashMap::new();
-        for (shard, load) in &loads {
-            owned.entry(shard.owner).or_default().push((shard, scale.weight(load)));
+        for (shard, load) in loads {
+            let weight = scale.weight(&load);
+            owned.entry(shard.owner).or_default().push(Weighed { shard, load, weight });
         }
         let mut parts = parts(state, takers, &owned);
         let mut chosen = Vec::new();
         // The emptiest takes from the fullest that has something for it; then the next one takes.
-        while let Some(at) = parts.iter().position(|part| part.takes) {
+        while let Some(at) = parts.iter().position(|part| part.taker.healthy) {
             let emptiest = parts.remove(at);
             let find = |fullest: &Part| self.find(state, &owned, fullest, &emptiest);
             let found =
@@ -127,7 +149,20 @@ impl Balance {
                 chosen.push(leaves);
             }
         }
+        self.chosen.extend(&chosen);
         chosen
+    }
+
+    /// A shard that nobody holds, and that is as it was when it was chosen, has failed to move.
+    fn note_failures(&mut self, state: &ClusterState, now: Duration) {
+        self.apart.retain(|_, until| *until > now);
+        for ended in self.chosen.extract_if(.., |it| state.operations.holder(it.shard_id) == 0) {
+            if let Some(shard) =
+                state.shards.get(ended.shard_id).filter(|it| it.epoch == ended.epoch)
+            {
+                self.apart.insert((shard.owner, ended.node_id), now + REST);
+            }
+        }
     }
 
     /// The largest shard of one server that makes another one no fuller than the first is left.
@@ -138,7 +173,10 @@ impl Balance {
         fullest: &Part,
         emptiest: &Part,
     ) -> Option<Leaves> {
-        if fullest.fullness() - emptiest.fullness() < UNEVEN {
+        let (source, target) = (fullest.taker.node_id, emptiest.taker.node_id);
+        if fullest.fullness() - emptiest.fullness() < UNEVEN
+            || self.apart.contains_key(&(source, target))
+        {
             return None;
         }
         // As much as makes them even.
@@ -148,11 +186,12 @@ impl Balance {
             let rests = self.resting.contains_key(&shard.shard_id);
             !rests && check_free(state, shard.shard_id).is_ok()
         };
-        let fits = |weight: f64| weight <= most * (1.0 + SLACK);
-        let shards = owned.get(&fullest.node_id)?.iter();
-        let fitting = shards.filter(|(shard, weight)| fits(*weight) && is_free(shard));
-        let (shard, _) = fitting.max_by(|(_, a), (_, b)| a.total_cmp(b))?;
-        Some(Leaves { shard_id: shard.shard_id, epoch: shard.epoch, node_id: emptiest.node_id })
+        let fits = |it: &Weighed<'_>| {
+            it.weight <= most * (1.0 + SLACK) && emptiest.has_room(fullest, &it.load)
+        };
+        let fitting = owned.get(&source)?.iter().filter(|it| fits(it) && is_free(it.shard));
+        let shard = fitting.max_by(|a, b| a.weight.total_cmp(&b.weight))?.shard;
+        Some(Leaves { shard_id: shard.shard_id, epoch: shard.epoch, node_id: target })
     }
 }
 
@@ -161,7 +200,7 @@ fn parts(state: &ClusterState, takers: &[Taker], owned: &Owned<'_>) -> Vec<Part>
     let active = state.operations.active().filter_map(|id| state.operations.get(id));
     let moves = active.filter(|operation| operation.stage() == OperationKind::Move);
     let busy: HashSet<u64> = moves.flat_map(|it| [it.source, it.target]).collect();
-    let has = |node_id| owned.get(&node_id).into_iter().flatten().map(|(_, weight)| weight).sum();
+    let shards = |node_id| owned.get(&node_id).into_iter().flatten();
     let is_up = |taker: &&Taker| {
         state.nodes.get(taker.node_id).is_some_and(|node| node.state == NodeState::Up)
     };
@@ -170,14 +209,16 @@ fn parts(state: &ClusterState, takers: &[Taker], owned: &Owned<'_>) -> Vec<Part>
     let size = |taker: &Taker| if is_known { taker.capacity_bytes as f64 } else { 1.0 };
     let all: f64 = up.iter().map(|taker| size(taker)).sum();
     let part = |taker: &&Taker| Part {
-        node_id: taker.node_id,
-        has: has(taker.node_id),
+        taker: **taker,
+        has: shards(taker.node_id).map(|it| it.weight).sum(),
         due: size(taker) / all,
-        takes: taker.healthy,
+        keys: shards(taker.node_id).map(|it| it.load.keys).sum(),
     };
     let free = up.iter().filter(|taker| !busy.contains(&taker.node_id));
     let mut parts: Vec<Part> = free.map(part).collect();
-    parts.sort_by(|a, b| a.fullness().total_cmp(&b.fullness()).then(a.node_id.cmp(&b.node_id)));
+    parts.sort_by(|a, b| {
+        a.fullness().total_cmp(&b.fullness()).then(a.taker.node_id.cmp(&b.taker.node_id))
+    });
     parts
 }
 

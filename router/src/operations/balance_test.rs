@@ -4,6 +4,8 @@ use super::*;
 use crate::operations::cluster_test::cluster_of;
 
 const MIB: u64 = 1 << 20;
+/// What a key takes of an index.
+const KEY_BYTES: u64 = 25;
 
 /// Shards 10 and up, each with its owner; nodes 1 to `nodes`.
 fn state(nodes: u64, owners: &[u64]) -> ClusterState {
@@ -17,6 +19,7 @@ fn takers(capacities: &[u64]) -> Vec<Taker> {
         healthy: true,
         used_bytes: 0,
         capacity_bytes: capacity * MIB,
+        ..Taker::default()
     };
     capacities.iter().enumerate().map(taker).collect()
 }
@@ -25,22 +28,31 @@ fn load(mib: u64) -> Load {
     Load { keys: mib, live_bytes: mib * MIB, requests_per_second: 0.0 }
 }
 
+fn make(state: &mut ClusterState, Leaves { shard_id, node_id, .. }: Leaves) {
+    let shard = Shard::clone(state.shards.get(shard_id).unwrap());
+    assert_ne!(shard.owner, node_id);
+    let moved = Shard { owner: node_id, replicas: vec![node_id], epoch: shard.epoch + 1, ..shard };
+    state.shards.replace(&[shard_id], vec![moved]).unwrap();
+}
+
 /// Moves what is chosen until nothing is; how many moves that took.
 fn settle(state: &mut ClusterState, takers: &[Taker], load: impl Fn(u64) -> Load) -> usize {
+    let mut takers = takers.to_vec();
     let mut balance = Balance::default();
     let mut now = Duration::ZERO;
     let mut moves = 0;
     let mut quiet = 0;
     while quiet < 2 {
-        let chosen = balance.choose(state, takers, &load, now);
+        for taker in &mut takers {
+            let loads = || state.shards.of_owner(taker.node_id).map(&load);
+            taker.used_bytes = loads().map(|load| load.live_bytes).sum();
+            taker.index_bytes = loads().map(|load| load.keys * KEY_BYTES).sum();
+        }
+        let chosen = balance.choose(state, &takers, &load, now);
         quiet = if chosen.is_empty() { quiet + 1 } else { 0 };
-        for Leaves { shard_id, node_id, .. } in chosen {
-            let shard = Shard::clone(state.shards.get(shard_id).unwrap());
-            assert_ne!(shard.owner, node_id);
-            let moved =
-                Shard { owner: node_id, replicas: vec![node_id], epoch: shard.epoch + 1, ..shard };
-            state.shards.replace(&[shard_id], vec![moved]).unwrap();
-            moves += 1;
+        moves += chosen.len();
+        for leaves in chosen {
+            make(state, leaves);
         }
         assert!(moves < 1000, "it does not come to rest");
         now += REST + LOOK_EVERY;
@@ -130,17 +142,56 @@ fn any_cluster_comes_to_rest_and_is_even_then() {
 fn nothing_moves_while_a_server_is_drained_or_busy_or_too_early() {
     let (mut cluster, two) = (state(2, &[1; 8]), takers(&[0, 0]));
     let mut balance = Balance::default();
-    let choose = |balance: &mut Balance, cluster: &ClusterState, now| {
-        balance.choose(cluster, &two, |_| Load::default(), Duration::from_secs(now)).len()
+    let choose = |balance: &mut Balance, cluster: &mut ClusterState, now| {
+        let chosen = balance.choose(cluster, &two, |_| Load::default(), Duration::from_secs(now));
+        for leaves in &chosen {
+            make(cluster, *leaves);
+        }
+        chosen.len()
     };
-    assert_eq!(choose(&mut balance, &cluster, 0), 1);
-    assert_eq!(choose(&mut balance, &cluster, 1), 0);
-    assert_eq!(choose(&mut balance, &cluster, 10), 1);
+    assert_eq!(choose(&mut balance, &mut cluster, 0), 1);
+    assert_eq!(choose(&mut balance, &mut cluster, 1), 0);
+    assert_eq!(choose(&mut balance, &mut cluster, 10), 1);
     let leaving = Node::clone(cluster.nodes.get(2).unwrap());
     let first = Node::clone(cluster.nodes.get(1).unwrap());
     cluster.nodes.put(Node { state: NodeState::Draining, ..first.clone() });
-    assert_eq!(choose(&mut balance, &cluster, 20), 0);
+    assert_eq!(choose(&mut balance, &mut cluster, 20), 0);
     cluster.nodes.put(first);
     cluster.nodes.put(Node { state: NodeState::Removed, ..leaving });
-    assert_eq!(choose(&mut balance, &cluster, 30), 0);
+    assert_eq!(choose(&mut balance, &mut cluster, 30), 0);
+}
+
+#[test]
+fn a_hot_shard_does_not_fill_the_disk_of_another_server() {
+    let hot = |id| Load { requests_per_second: if id == 10 { 1000.0 } else { 0.0 }, ..load(10) };
+    // Disks that are 78 % full, and 63.
+    for (disk_mib, expected) in [(1280, [100, 100]), (1590, [89, 111])] {
+        let mut cluster = state(2, &[[1; 100], [2; 100]].concat());
+        settle(&mut cluster, &takers(&[disk_mib; 2]), hot);
+        assert_eq!(counts(&cluster, 2), expected);
+    }
+    // Who is fuller still is relieved all the same.
+    let mut cluster = state(2, &[&[1; 96][..], &[2; 72]].concat());
+    assert!(settle(&mut cluster, &takers(&[1000; 2]), |_| load(10)) > 0);
+}
+
+#[test]
+fn a_server_with_little_memory_gets_what_fits() {
+    let (mut cluster, mut takers) = (state(2, &[1; 40]), takers(&[1000; 2]));
+    takers[1].index_budget_bytes = 105 * KEY_BYTES;
+    settle(&mut cluster, &takers, |_| load(10));
+    assert_eq!(counts(&cluster, 2), [33, 7]);
+}
+
+#[test]
+fn a_target_that_takes_nothing_keeps_nothing_from_others() {
+    let (mut cluster, mut balance) = (state(3, &[1; 60]), Balance::default());
+    for look in 0..40 {
+        let chosen =
+            balance.choose(&cluster, &takers(&[0; 3]), |_| load(10), 2 * look * LOOK_EVERY);
+        for leaves in chosen.into_iter().filter(|leaves| leaves.node_id != 2) {
+            make(&mut cluster, leaves);
+        }
+    }
+    assert!(counts(&cluster, 3)[2] >= 20, "{:?}", counts(&cluster, 3));
 }

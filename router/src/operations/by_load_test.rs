@@ -13,6 +13,7 @@ fn takers(healthy: &[u64]) -> Vec<Taker> {
         healthy: true,
         used_bytes: 0,
         capacity_bytes: 0,
+        ..Taker::default()
     };
     healthy.iter().map(taker).collect()
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::operations::cluster_test::{begun, cluster_of, run};
-use crate::state::{Action, BeginMove, Outcome};
+use crate::state::{Action, BeginMove, Operation, Outcome};
 
 const S: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
@@ -19,7 +19,13 @@ fn draining() -> ClusterState {
 }
 
 fn taker(node_id: u64, used_mib: u64) -> Taker {
-    Taker { node_id, healthy: true, used_bytes: used_mib * MIB, capacity_bytes: 1000 * MIB }
+    Taker {
+        node_id,
+        healthy: true,
+        used_bytes: used_mib * MIB,
+        capacity_bytes: 1000 * MIB,
+        ..Taker::default()
+    }
 }
 
 /// Node 1 is heard, and full.
@@ -63,6 +69,7 @@ fn nobody_gets_what_it_has_or_cannot_take() {
     let (mut drains, mut state) = (Drains::default(), draining());
     assert_eq!(choose(&mut drains, &state, &[], S), []);
     assert_eq!(choose(&mut drains, &state, &[Taker { healthy: false, ..taker(2, 0) }], S), []);
+    assert_eq!(drains.hindrance(1), Some("no other node is up and healthy"));
     // One that is silent gives nothing.
     assert_eq!(drains.choose(&state, &[taker(2, 0)], |_| 1, S), []);
     run(&mut state, Action::DrainNode { node_id: 2 });
@@ -77,13 +84,13 @@ fn what_moves_takes_a_place_and_what_has_failed_rests() {
     let takers = [taker(2, 0)];
     let chosen = choose(&mut drains, &state, &takers, S);
     let operations: Vec<_> = chosen.iter().map(|leaves| begin(&mut state, *leaves)).collect();
-    chosen.iter().for_each(|leaves| drains.begun(*leaves, true, S));
+    chosen.iter().zip(&operations).for_each(|(leaves, id)| drains.begun(*leaves, Ok(*id)));
     assert_eq!(choose(&mut drains, &state, &takers, S), []);
 
     run(&mut state, Action::CancelMove { operation_id: operations[1] });
     let next = choose(&mut drains, &state, &takers, S);
     assert_eq!(next, [Leaves { shard_id: 14, epoch: 1, node_id: 2 }]);
-    drains.begun(next[0], false, S);
+    drains.begun(next[0], Err("no answer".into()));
     // Shard 11 has failed, and 14 could not begin.
     assert_eq!(choose(&mut drains, &state, &takers, S)[0].shard_id, 15);
     assert_eq!(choose(&mut drains, &state, &takers, S + REST)[0].shard_id, 11);
@@ -91,4 +98,34 @@ fn what_moves_takes_a_place_and_what_has_failed_rests() {
     let both = [taker(2, 0), taker(3, 500)];
     assert_eq!(choose(&mut drains, &state, &both, S + REST)[0].node_id, 3);
     assert_eq!(choose(&mut drains, &state, &both, S + AVOID)[0].node_id, 2);
+}
+
+#[test]
+fn who_is_short_of_memory_is_the_last_choice() {
+    let short = Taker { index_bytes: 8, index_budget_bytes: 10, ..taker(2, 0) };
+    let first = |takers| choose(&mut Drains::default(), &draining(), takers, S)[0].node_id;
+    let both = [short, taker(3, 500)];
+    assert_eq!((first(&both[..]), first(&both[..1])), (3, 2));
+}
+
+#[test]
+fn a_stuck_drain_says_why_and_tries_one_shard_after_the_other_until_one_leaves() {
+    let (mut drains, mut state, takers) = (Drains::default(), draining(), [taker(2, 0)]);
+    let mut tried = Vec::new();
+    for second in 0..45 {
+        for leaves in choose(&mut drains, &state, &takers, second * S) {
+            drains.begun(leaves, Err("no room".into()));
+            tried.push(leaves.shard_id);
+        }
+    }
+    assert_eq!(tried, [10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 10, 11, 12, 13, 14]);
+    assert_eq!(drains.hindrance(1), Some("no room"));
+
+    let leaves = choose(&mut drains, &state, &takers, 50 * S)[0];
+    let id = begin(&mut state, leaves);
+    drains.begun(leaves, Ok(id));
+    let operation = Operation::clone(state.operations.get(id).unwrap());
+    state.operations.put(Operation { phase: Phase::Done, ..operation });
+    assert_eq!(choose(&mut drains, &state, &takers, 50 * S).len(), AT_ONCE);
+    assert_eq!(drains.hindrance(1), None);
 }

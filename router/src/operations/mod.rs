@@ -279,10 +279,10 @@ impl Driver {
         let begin = |leaves: Leaves| async move {
             let Leaves { shard_id, node_id, .. } = leaves;
             let begun = self.begin_move(shard_id, node_id).await;
-            drains.lock().begun(leaves, begun.is_ok(), clock.now());
-            if let Err(error) = begun {
+            if let Err(error) = &begun {
                 tracing::warn!(shard_id, node_id, %error, "a shard is to leave, and its move did not begin");
             }
+            drains.lock().begun(leaves, begun.map_err(|error| error.message));
         };
         futures::future::join_all(chosen.into_iter().map(begin)).await;
     }
@@ -356,6 +356,11 @@ impl Driver {
         let now = self.inner.clock.now();
         let by_size = self.inner.by_size.lock().note(shard_id, now);
         if by_size.is_empty() { self.inner.by_load.lock().note(shard_id, now) } else { by_size }
+    }
+
+    /// Why the drain of a node does not get on; none: it does.
+    pub(crate) fn drain_hindrance(&self, node_id: u64) -> Option<String> {
+        self.inner.drains.lock().hindrance(node_id).map(str::to_owned)
     }
 
     /// What is known of an operation beyond the state.

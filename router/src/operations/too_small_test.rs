@@ -13,6 +13,7 @@ fn takers(nodes: &[u64]) -> Vec<Taker> {
         healthy: true,
         used_bytes: 0,
         capacity_bytes: 1 << 40,
+        ..Taker::default()
     };
     nodes.iter().map(taker).collect()
 }

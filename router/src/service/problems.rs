@@ -56,6 +56,14 @@ impl Problem {
         Self::new(what, advice)
     }
 
+    pub(super) fn stuck_drain(node_id: u64, reason: &str) -> Self {
+        let advice = format!(
+            "It goes on by itself once another server can take the shards: make room, or add one. To end it: \
+             vmemkv node undrain {node_id}"
+        );
+        Self::new(format!("the drain of node {node_id} does not get on: {reason}"), advice)
+    }
+
     pub(super) fn silent(node_id: u64, address: &str, silence: Duration, shards: usize) -> Self {
         let seconds = silence.as_secs();
         let what = format!(

@@ -122,12 +122,17 @@ impl StatusView {
             engine_state: seen_or_default.engine_state,
             latency_p50_us: seen_or_default.latency.p50_us,
             latency_p99_us: seen_or_default.latency.p99_us,
+            drain_hindrance: self.drain_hindrance(state, node).unwrap_or_default(),
         }
     }
 
     /// A shard with its load.
     pub(super) fn shard(&self, state: &ClusterState, shard: &Shard) -> v1::ShardStatus {
         let load = self.monitor.load(shard.shard_id);
+        let note = match state.nodes.get(shard.owner).map(|owner| self.node_state(owner)) {
+            Some(v1::NodeState::Down) => "its node is down".to_owned(),
+            _ => self.operations.note(shard.shard_id),
+        };
         v1::ShardStatus {
             shard_id: shard.shard_id,
             start: shard.start.clone(),
@@ -140,7 +145,7 @@ impl StatusView {
             live_bytes: load.live_bytes,
             requests_per_second: load.requests_per_second,
             operation_id: state.operations.holder(shard.shard_id),
-            note: self.operations.note(shard.shard_id),
+            note,
         }
     }
 
@@ -292,9 +297,17 @@ impl StatusView {
             _ => {
                 let engine = self.monitor.seen(node_id)?.engine_state;
                 let ill = !engine.is_empty() && engine != HEALTHY;
-                ill.then(|| Problem::ill(node_id, address, &engine))
+                let stuck =
+                    || Some(Problem::stuck_drain(node_id, &self.drain_hindrance(state, node)?));
+                ill.then(|| Problem::ill(node_id, address, &engine)).or_else(stuck)
             }
         }
+    }
+
+    fn drain_hindrance(&self, state: &ClusterState, node: &Node) -> Option<String> {
+        let leaves =
+            node.state == NodeState::Draining && state.shards.count_of_owner(node.node_id) > 0;
+        (leaves && self.raft.leads()).then(|| self.operations.drain_hindrance(node.node_id))?
     }
 
     fn node_state(&self, node: &Node) -> v1::NodeState {
