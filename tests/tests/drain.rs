@@ -141,6 +141,8 @@ fn who_stops_waiting_is_told_what_goes_on() -> Result<()> {
         let told = pair.command(&[order, &["--timeout", "3s"]].concat()).unwrap_err().to_string();
         ensure!(told.contains("TIMEOUT") && told.contains("goes on"), "{told}");
     }
+    let told = pair.command(&["count", "--timeout", "15s"]).unwrap_err().to_string();
+    ensure!(told.contains("waited_s") && told.contains("no heartbeat"), "{told}");
     Ok(())
 }
 

@@ -2,20 +2,14 @@
 //!
 //! Invariant: without `--json` the checksum alone is printed, as 16 lower-case hex digits.
 
-use std::pin::pin;
-use std::time::{Duration, Instant};
-
 use clap::Args;
 use vmemkv_client::{Checksum, Client, IntoKeyRange};
 
-use crate::context::{Context, client_failure};
+use super::at_work::at_work;
+use crate::context::Context;
 use crate::encoding::Encoding;
 use crate::failure::Result;
-use crate::output::printable;
 use crate::range::RangeArgs;
-
-/// How often it says that it is still at work.
-const NOTE_EVERY: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
 Prints the checksum alone, as 16 lower-case hexadecimal digits: the xor, over all entries, of
@@ -55,30 +49,11 @@ pub async fn run(args: &ChecksumArgs, context: &Context) -> Result {
     )
 }
 
-/// The checksum of a range, however long it takes. Says meanwhile what is wrong with the cluster, if it may ask.
+/// The checksum of a range, however long it takes.
 pub(super) async fn sum_up(
     context: &Context,
     client: &Client,
     range: impl IntoKeyRange,
 ) -> Result<Checksum> {
-    let (patient, began) = (context.patient(client), Instant::now());
-    let mut sum = pin!(patient.checksum(range));
-    loop {
-        let problem = async {
-            tokio::time::sleep(NOTE_EVERY).await;
-            client.cluster_status().await.ok()?.problems.into_iter().next()
-        };
-        let problem = tokio::select! {
-            sum = &mut sum => return sum.map_err(client_failure),
-            problem = problem => problem,
-        };
-        let seconds = began.elapsed().as_secs();
-        context.output.note(match problem {
-            _ if context.output.is_json() => {
-                serde_json::json!({ "waited_s": seconds, "problem": problem }).to_string()
-            }
-            Some(problem) => format!("checksum: {seconds} s so far; {}", printable(&problem)),
-            None => format!("checksum: {seconds} s so far"),
-        });
-    }
+    at_work("checksum", context, client, context.patient(client).checksum(range)).await
 }

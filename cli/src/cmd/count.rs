@@ -4,8 +4,10 @@
 
 use clap::Args;
 use futures::TryStreamExt as _;
+use futures::future::ok;
 
-use crate::context::{Context, client_failure};
+use super::at_work::at_work;
+use crate::context::Context;
 use crate::encoding::Encoding;
 use crate::failure::Result;
 use crate::range::RangeArgs;
@@ -35,10 +37,9 @@ pub async fn run(args: &CountArgs, context: &Context) -> Result {
     let mut count = 0u64;
     if !range.is_empty() {
         let client = context.client().await?;
-        let mut entries = client.scan(range).keys_only().stream();
-        while entries.try_next().await.map_err(client_failure)?.is_some() {
-            count += 1;
-        }
+        let keys = client.scan(range).keys_only().stream();
+        let counting = keys.try_fold(0, |count, _| ok(count + 1));
+        count = at_work("count", context, &client, counting).await?;
     }
     context.output.either(|| serde_json::json!({ "count": count }), || count.to_string())
 }

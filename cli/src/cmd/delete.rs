@@ -3,21 +3,16 @@
 //! Invariants: a key that was not there is no failure; a condition that does not hold is exit status 1; an empty
 //! prefix, which an unset variable of a script makes, deletes nothing.
 
-use std::pin::pin;
-use std::time::{Duration, Instant};
-
 use clap::Args;
 use vmemkv_client::DeleteOptions;
 
+use super::at_work::at_work;
 use super::get::key_argument;
 use super::put::not_applied;
 use crate::context::{Context, client_failure};
 use crate::encoding::Encoding;
 use crate::failure::{Failure, Result};
 use crate::range::RangeArgs;
-
-/// How often it says that it is still at work.
-const NOTE_EVERY: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -72,19 +67,8 @@ async fn delete_prefix(args: &DeleteArgs, context: &Context) -> Result {
             "--prefix is empty, which would delete all keys: give at least one byte",
         ));
     }
-    let (client, began) = (context.client().await?, Instant::now());
-    let mut deleting = pin!(client.delete_range(range));
-    let deleted = loop {
-        if let Ok(deleted) = tokio::time::timeout(NOTE_EVERY, &mut deleting).await {
-            break deleted.map_err(client_failure)?;
-        }
-        let seconds = began.elapsed().as_secs();
-        context.output.note(if context.output.is_json() {
-            serde_json::json!({ "waited_s": seconds }).to_string()
-        } else {
-            format!("delete: {seconds} s so far")
-        });
-    };
+    let client = context.client().await?;
+    let deleted = at_work("delete", context, &client, client.delete_range(range)).await?;
     context
         .output
         .either(|| serde_json::json!({ "deleted": deleted }), || format!("deleted {deleted}"))

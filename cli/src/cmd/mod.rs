@@ -2,6 +2,7 @@
 //!
 //! Invariant: `--timeout` bounds a command as a whole, processes excepted.
 
+mod at_work;
 mod auth;
 pub mod backup;
 mod backup_map;

@@ -199,6 +199,15 @@ fn to_text(node_id: u64, stats: &v1::GetStatsResponse) -> String {
     }
     if let Some(defragment) = &stats.defragment {
         row(
+            "defragmented",
+            format!(
+                "{} times, {} copied, {} segments freed",
+                defragment.cycles,
+                bytes_text(defragment.bytes_moved),
+                defragment.segments_freed
+            ),
+        );
+        row(
             "put in order",
             format!(
                 "{} times, {} copied, the last one in {}",

@@ -220,6 +220,8 @@ fn the_collector_of_traces_may_have_its_standard_name() {
 fn a_value_of_the_wrong_kind_names_its_source() {
     let failure = from_env("VMEMKV_SERVER__GRACE_MS", "soon").unwrap_err().to_string();
     assert!(failure.contains("VMEMKV_SERVER__GRACE_MS"), "{failure}");
+    let failure = from_env("VMEMKV_LOG__FORMAT", "xml").unwrap_err().to_string();
+    assert!(failure.contains("`xml` is none of: ") && failure.contains("json"), "{failure}");
     let failure = from_env("VMEMKV_SERVER__LISTEN", "here").unwrap_err().to_string();
     assert!(failure.contains("VMEMKV_SERVER__LISTEN"), "{failure}");
     assert!(failure.contains("server.listen"), "{failure}");

@@ -221,7 +221,13 @@ fn wrong_value(error: &figment::Error) -> Failure {
         _ => String::new(),
     };
     let is_address = path.ends_with("listen");
-    Failure::usage(format!("{source}{path}: {}", first.kind))
+    let reason = match &first.kind {
+        figment::error::Kind::UnknownVariant(found, known) => {
+            format!("`{found}` is none of: {}", known.join(", "))
+        }
+        other => other.to_string(),
+    };
+    Failure::usage(format!("{source}{path}: {reason}"))
         .with_hint_if(is_address, "give IP:PORT, such as 127.0.0.1:7410")
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Line, String> {
     let expected = r#"expected {"key": "..", "value": ".."}"#;
     // serde would take an array for the fields in their order.
     if line.trim_ascii_start().first() != Some(&b'{') {
-        return Err(format!("not a JSON object; {expected}"));
+        return Err(format!("not a JSON object; {expected}; columns need --format csv or tsv"));
     }
     serde_json::from_slice::<Line>(line).map_err(|error| {
         // The parser counts lines within this one: only its column means something here.
@@ -78,6 +78,7 @@ mod tests {
             (br#"{"key": "k", "key": "k", "value": "v"}"#, "duplicate field `key`"),
             (br#"{"key": "k", "value": "v"} x"#, "trailing characters"),
             (br#"{"key": "k", "val"#, "EOF while parsing"),
+            (b"k\tv", "--format csv or tsv"),
             (br#"["k", "v"] "#, "not a JSON object"),
             (b"{\"key\": \"\xff\", \"value\": \"v\"}", "invalid unicode"),
             (br#"{"key": "\ud800", "value": "v"}"#, ""),
