@@ -112,7 +112,10 @@ fn grid(operations: &[v1::Operation]) -> String {
             kind_name(operation).to_owned(),
             operation.shard_id.to_string(),
             operation.phase.clone(),
-            format!("{:.0} %", operation.progress * 100.0),
+            match operation.phase.as_str() {
+                "failed" | "cancelled" => "-".to_owned(),
+                _ => format!("{:.0} %", operation.progress * 100.0),
+            },
             operation.attempt.to_string(),
             format!("{} s", operation.age_ms / 1000),
             operation.reason.clone(),

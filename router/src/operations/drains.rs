@@ -17,7 +17,7 @@ const AT_ONCE: usize = 4;
 const REST: Duration = Duration::from_secs(5);
 /// How long others are preferred to a target after that.
 const AVOID: Duration = Duration::from_secs(60);
-/// After so many failures in a row a drain is stuck: more than one mishap ends.
+/// After so many failures in a row a drain is stuck: one mishap may end all moves that are under way.
 const STUCK_AFTER: usize = AT_ONCE + 1;
 /// Beyond this part of its disk, or of its memory, a node needs the rest for the shards that it has.
 pub(super) const CROWDED: f64 = 0.7;

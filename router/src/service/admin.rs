@@ -59,7 +59,7 @@ impl AdminService {
         outcome_or_error(self.raft.propose(action, PATIENCE).await?)?;
         let node = self.view.state.read(|state| {
             let node = state.nodes.get(node_id)?;
-            tracing::info!(node_id, state = node.state.as_str(), "a node is to be");
+            tracing::info!(node_id, state = node.state.as_str(), "a node's state was set");
             Some(self.view.node(state, node))
         });
         Ok(node)
