@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use vmemkv_proto::v1::GetClusterStatusResponse;
 use vmemkv_tests::load::{Load, check_all, joined, partition};
 use vmemkv_tests::{Pair, turn};
@@ -153,7 +154,12 @@ async fn a_drain_without_room_says_so_and_ends_once_there_is_some() -> Result<()
     let small = [("VMEMKV_SERVER__ENGINE__CAPACITY_BYTES", "67108864")];
     let pair = Pair::start(VMEMKV, folder.path(), &[], [&[], &small])?;
     let (client, node) = (pair.client().await?, pair.nodes[0].to_string());
-    crate::scans::fill(&client, 60, 1 << 20).await?;
+    // Random, for the servers may compress.
+    let mut value = vec![0_u8; 1 << 20];
+    StdRng::seed_from_u64(1).fill(&mut value[..]);
+    for number in 0..60 {
+        client.put(format!("k{number:05}"), value.clone()).await?;
+    }
     let began = Instant::now();
     let until = async |is_so: fn(GetClusterStatusResponse) -> bool| loop {
         let status = client.cluster_status().await?;
