@@ -47,6 +47,8 @@ use crate::transport::{MESSAGE_BYTES, Port, Served};
 
 /// Longest message of services that ask for no token: their questions are short.
 const SMALL_MESSAGE_BYTES: usize = 4 << 10;
+/// Longest question about the shard map: it has two keys at most, any token may ask it, and no buffers count it.
+const KEYS_MESSAGE_BYTES: usize = 16 << 10;
 /// How long a start waits for the group.
 const START_PATIENCE: Duration = Duration::from_secs(30);
 /// How often a router that has no cluster yet looks for one.
@@ -382,7 +384,7 @@ impl Router {
             )
             .add_service(
                 RouterServer::new(router)
-                    .max_decoding_message_size(MESSAGE_BYTES)
+                    .max_decoding_message_size(KEYS_MESSAGE_BYTES)
                     .max_encoding_message_size(MESSAGE_BYTES),
             )
             .add_service(self.admin_server())

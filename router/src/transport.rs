@@ -8,14 +8,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 use tower::ServiceBuilder;
 use vmemkv_proto::limits::MAX_MESSAGE_BYTES;
-use vmemkv_secure::transport::{self, PortSettings};
-use vmemkv_secure::{Buffers, CallPlaces, Door, Guard, HttpListener, Wire};
+use vmemkv_secure::transport::{self, PortSettings, encoded};
+use vmemkv_secure::{Buffers, CallPlaces, Door, Guard, Wire, serve_http};
 use vmemkv_trace::TraceLayer;
 
 use crate::error::{Error, Result};
@@ -133,7 +134,9 @@ impl Served {
             .layer(Guard)
             .layer(judge)
             .layer(TraceLayer::new("vmemkv-router"))
-            .service_fn(move |request| answer_in_time(&mut routes, request));
+            .service_fn(move |request| {
+                answer_in_time(&mut routes, request).map_ok(encoded::unwrap)
+            });
         Ok(Self::spawn(what, |stopping| transport::serve(incoming, service, settings, stopping)))
     }
 
@@ -141,14 +144,8 @@ impl Served {
     pub(crate) fn http(port: Port, router: axum::Router) -> Result<Self> {
         let what = port.what;
         let wire = port.wire.clone();
-        let listener = HttpListener::new(wire, port.listen()?);
-        Ok(Self::spawn(what, |stopping| async move {
-            let serve =
-                axum::serve(listener, router).with_graceful_shutdown(stopping.cancelled_owned());
-            if let Err(error) = serve.await {
-                tracing::error!(%error, what, "a port is served no more");
-            }
-        }))
+        let listener = port.listen()?;
+        Ok(Self::spawn(what, |stopping| serve_http(listener, wire, router, stopping)))
     }
 
     fn spawn<F>(what: &'static str, serve: impl FnOnce(CancellationToken) -> F) -> Self

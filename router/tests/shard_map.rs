@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tonic::{Code, Streaming};
+use vmemkv_proto::limits::MAX_BOUND_BYTES;
 use vmemkv_proto::v1;
 use vmemkv_proto::v1::watch_shard_map_response::Kind;
 use vmemkv_router::Config;
@@ -200,4 +201,14 @@ async fn a_router_that_stops_ends_its_watchers() {
     assert!(started.elapsed() < Duration::from_secs(30), "{:?}", started.elapsed());
     let ended = tokio::time::timeout(Duration::from_secs(30), changes.message()).await.unwrap();
     assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn a_question_that_is_longer_than_any_keys_is_not_read() {
+    let (router, _server) = cut(["6d".to_owned()]).await;
+    let [start, end] = ["a", "b"].map(|letter| letter.repeat(MAX_BOUND_BYTES));
+    assert_eq!(map(&router, &start, &end).await[0].shards.len(), 1);
+    let huge = v1::LocateRequest { key: vec![0; 32 << 10].into(), min_version: 0 };
+    // The transport's refusal: the method would say INVALID_ARGUMENT.
+    assert_eq!(router.map().locate(huge).await.unwrap_err().code(), Code::OutOfRange);
 }

@@ -1,18 +1,24 @@
 //! [`CallPlaces`]: so many calls at a time; more are shed, with a time after which to come again.
 //!
 //! Invariants: each [kind](Kind) of call has places of its own, so that streams that stay open keep out no single
-//! call, and no load of data keeps out an operator or a peer; a probe of health always gets through.
+//! call, and no load of data keeps out an operator or a peer; each connection has a few for probes of health, which
+//! nobody else can take.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::codegen::http::Request;
 use vmemkv_proto::{ApiError, ErrorKind};
+
+use crate::guard::Caller;
 
 /// How long a caller should wait when all places are taken.
 const RETRY_AFTER_MS: u64 = 100;
 /// Most streams of reflection. They need no token, and one that is not read holds a whole window of questions, a MiB,
 /// outside of the [buffers](crate::Buffers).
 const MOST_REFLECTIONS: usize = 128;
+const PROBE_PATH: &str = "/grpc.health.v1.Health/Check";
+const PROBES_OF_CONNECTION: usize = 4;
 
 /// The places of one port; cheap to clone.
 #[derive(Clone, Debug)]
@@ -25,7 +31,17 @@ pub struct CallPlaces {
 /// The place of a call, until it is dropped.
 #[derive(Debug)]
 pub struct CallPlace {
-    _taken: Option<OwnedSemaphorePermit>,
+    _taken: OwnedSemaphorePermit,
+}
+
+/// The places that a connection has for its probes.
+#[derive(Debug)]
+pub(crate) struct ProbePlaces(Arc<Semaphore>);
+
+impl Default for ProbePlaces {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(PROBES_OF_CONNECTION)))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -35,7 +51,7 @@ enum Kind {
     Batches,
     /// Watches wait for changes, and scans for whoever reads them.
     Lasting,
-    /// Watches of health, which need no token.
+    /// Watches of health, and probes beyond the places of their connection: they need no token.
     Anonymous,
     Reflection,
     /// Of operators, routers and servers.
@@ -50,9 +66,16 @@ impl CallPlaces {
         Self { free: Arc::new(free), count }
     }
 
-    /// A place for a call of the method at `path`; RESOURCE_EXHAUSTED if there is none.
-    pub fn take(&self, path: &str) -> Result<CallPlace, ApiError> {
-        let Some(kind) = Kind::of(path) else { return Ok(CallPlace { _taken: None }) };
+    /// A place for a call; RESOURCE_EXHAUSTED if there is none.
+    pub fn take<B>(&self, call: &Request<B>) -> Result<CallPlace, ApiError> {
+        let path = call.uri().path();
+        if path == PROBE_PATH
+            && let Some(caller) = call.extensions().get::<Caller>()
+            && let Ok(taken) = Arc::clone(&caller.load.probes.0).try_acquire_owned()
+        {
+            return Ok(CallPlace { _taken: taken });
+        }
+        let kind = Kind::of(path);
         let taken = Arc::clone(&self.free[kind as usize]).try_acquire_owned().map_err(|_| {
             let (count, what) = (kind.places(self.count), kind.name());
             let limit = if count == self.count { "max_concurrent_calls" } else { "the most" };
@@ -61,7 +84,7 @@ impl CallPlaces {
                 .with_not_applied()
                 .with_retry_after_ms(RETRY_AFTER_MS)
         })?;
-        Ok(CallPlace { _taken: Some(taken) })
+        Ok(CallPlace { _taken: taken })
     }
 }
 
@@ -80,20 +103,19 @@ impl Kind {
         if matches!(self, Self::Reflection) { count.min(MOST_REFLECTIONS) } else { count }
     }
 
-    fn of(path: &str) -> Option<Self> {
+    fn of(path: &str) -> Self {
         let of_clients =
             path.strip_prefix("/vmemkv.v1.Kv/").or_else(|| path.strip_prefix("/vmemkv.v1.Router/"));
-        Some(match of_clients {
+        match of_clients {
             Some(method) if method.starts_with("Watch") || method.ends_with("Scan") => {
                 Self::Lasting
             }
             Some("BatchGet" | "BatchPut") => Self::Batches,
             Some(_) => Self::Single,
-            None if path == "/grpc.health.v1.Health/Check" => return None,
             None if path.starts_with("/vmemkv.") => Self::Cluster,
             None if path.starts_with("/grpc.reflection.") => Self::Reflection,
             None => Self::Anonymous,
-        })
+        }
     }
 
     fn name(self) -> &'static str {
@@ -101,7 +123,7 @@ impl Kind {
             Self::Single => "single calls",
             Self::Batches => "streams of batches",
             Self::Lasting => "watches and scans",
-            Self::Anonymous => "watches of health",
+            Self::Anonymous => "calls about health",
             Self::Reflection => "streams of reflection",
             Self::Cluster => "calls of operators and peers",
         }
@@ -112,8 +134,12 @@ impl Kind {
 mod tests {
     use super::*;
 
+    fn call(path: &str) -> Request<()> {
+        Request::post(path).body(()).unwrap()
+    }
+
     #[test]
-    fn no_kind_keeps_out_another_and_nothing_a_probe() {
+    fn no_kind_keeps_out_another() {
         let places = CallPlaces::new(1);
         let kinds = [
             ["/vmemkv.v1.Kv/Get", "/vmemkv.v1.Router/Locate"],
@@ -125,19 +151,18 @@ mod tests {
                 "/grpc.reflection.v1alpha.ServerReflection/B",
             ],
             ["/vmemkv.v1.Admin/Status", "/vmemkv.internal.v1.Control/Heartbeat"],
-            ["/grpc.health.v1.Health/Check"; 2],
         ];
-        let held = kinds.map(|[first, _]| places.take(first).unwrap());
-        let are_shed = || kinds.map(|[_, second]| places.take(second).is_err());
-        assert_eq!(are_shed(), [true, true, true, true, true, true, false]);
+        let held = kinds.map(|[first, _]| places.take(&call(first)).unwrap());
+        let are_shed = || kinds.map(|[_, second]| places.take(&call(second)).is_err());
+        assert_eq!(are_shed(), [true; 6]);
         drop(held);
-        assert_eq!(are_shed(), [false; 7]);
+        assert_eq!(are_shed(), [false; 6]);
     }
 
     #[test]
     fn reflection_has_few_places_whatever_the_setting() {
         let places = CallPlaces::new(16_384);
-        let take = || places.take("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo");
+        let take = || places.take(&call("/grpc.reflection.v1.ServerReflection/A"));
         let held: Vec<_> = std::iter::from_fn(|| take().ok()).collect();
         assert_eq!(held.len(), MOST_REFLECTIONS);
         assert!(!take().unwrap_err().message.contains("max_concurrent_calls"));

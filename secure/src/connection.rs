@@ -10,8 +10,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
@@ -23,6 +24,7 @@ use tonic::transport::server::Connected;
 use crate::guard::{Caller, Load};
 use crate::places::Place;
 use crate::quiet::Quiet;
+use crate::seldom::Seldom;
 use crate::wire::Door;
 
 /// How long the other side may take until TLS is agreed on.
@@ -154,16 +156,23 @@ impl Connection {
             }
             Err(error) => error,
         };
-        let peer = self.caller.tcp.remote_addr;
-        // Probes of a port open and close connections all the time.
-        if refused.kind() == io::ErrorKind::UnexpectedEof {
-            tracing::debug!(?peer, "gone before TLS was agreed on");
-        } else {
-            tracing::info!(?peer, error = %refused, "refused: TLS was not agreed on");
-        }
+        log_refusal(&self.caller, &refused);
         self.state = State::Refused;
         Poll::Ready(Err(refused))
     }
+}
+
+fn log_refusal(caller: &Caller, error: &io::Error) {
+    static LINE: Mutex<Seldom> = Mutex::new(Seldom::NEVER_SAID);
+    let peer = caller.tcp.remote_addr;
+    // Probes of a port open and close connections all the time.
+    if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
+        tracing::debug!(?peer, "gone before TLS was agreed on");
+        return;
+    }
+    let Some(unsaid) = LINE.lock().at(Instant::now()) else { return };
+    let not_logged = (unsaid > 0).then_some(unsaid);
+    tracing::info!(?peer, %error, not_logged, "refused: TLS was not agreed on");
 }
 
 fn caller(stream: &TcpStream, trusted: bool, load: Arc<Load>) -> Caller {

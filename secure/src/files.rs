@@ -64,6 +64,11 @@ impl TlsFiles {
         Ok(Pems { ca: read(&self.ca)?, identity })
     }
 
+    /// Reads the authorities alone; certificate and key are those of `before`.
+    pub(crate) fn read_ca(&self, before: &Pems) -> Result<Pems, TlsError> {
+        Ok(Pems { ca: read(&self.ca)?, identity: before.identity.clone() })
+    }
+
     /// Who is trusted.
     pub(crate) fn roots(&self, pems: &Pems) -> Result<RootCertStore, TlsError> {
         let mut roots = RootCertStore::empty();
@@ -122,13 +127,6 @@ pub(crate) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>
 pub(crate) struct Pems {
     ca: Vec<u8>,
     identity: Option<(Vec<u8>, Vec<u8>)>,
-}
-
-impl Pems {
-    /// The same authorities, with certificate and key of `other`.
-    pub(crate) fn with_identity_of(self, other: &Self) -> Self {
-        Self { identity: other.identity.clone(), ..self }
-    }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

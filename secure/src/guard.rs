@@ -15,6 +15,7 @@ use tonic::codegen::http::{Extensions, Request, Response};
 use tonic::transport::server::TcpConnectInfo;
 use tower::{Layer, Service};
 
+use crate::call_places::ProbePlaces;
 use crate::prompt::Prompt;
 
 /// What anybody may call who is let in.
@@ -41,6 +42,7 @@ pub struct Load {
     pub last_cold_read: AtomicU64,
     /// A call that needs a token has been let in, with one or at a port that asks for none.
     pub(crate) is_known: AtomicBool,
+    pub(crate) probes: ProbePlaces,
 }
 
 impl Caller {

@@ -1,39 +1,60 @@
-//! [`HttpListener`]: a listener whose connections are those of a [`Wire`].
+//! [`serve_http`]: the port of probes, metrics and the status page.
 //!
-//! Invariant: accepting one waits for no other.
+//! Invariants: accepting a connection waits for no other; a connection has one request under way, since only HTTP/1 is
+//! spoken: by HTTP/2, which `axum::serve` would speak too, anybody could have hundreds of pages made and read none.
 
-use std::io;
-use std::net::SocketAddr;
+use std::pin::pin;
 
+use axum::Router;
 use axum::serve::Listener;
+use hyper::server::conn::http1::Builder;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use crate::connection::Connection;
 use crate::wire::{Door, Wire};
 
-/// A port for `axum::serve`.
-pub struct HttpListener {
+/// The longest head of a request: the longest key, percent-encoded, and a browser's cookies.
+const HEAD_BYTES: usize = 64 << 10;
+
+/// Serves until `stopping` is cancelled and the requests under way are answered. Dropped, it ends them at once.
+pub async fn serve_http(
+    mut port: TcpListener,
     wire: Wire,
-    port: TcpListener,
+    pages: Router,
+    stopping: CancellationToken,
+) {
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            () = stopping.cancelled() => break,
+            Some(_) = connections.join_next() => {}
+            // This one rests after an error, and tries again.
+            (stream, _) = Listener::accept(&mut port) => {
+                let connection = wire.accept(Door::Http, stream);
+                connections.spawn(serve_one(connection, pages.clone(), stopping.clone()));
+            }
+        }
+    }
+    drop(port);
+    while connections.join_next().await.is_some() {}
 }
 
-impl HttpListener {
-    /// Serves HTTP on a port.
-    pub fn new(wire: Wire, port: TcpListener) -> Self {
-        Self { wire, port }
-    }
-}
-
-impl Listener for HttpListener {
-    type Io = Connection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let (stream, address) = Listener::accept(&mut self.port).await;
-        (self.wire.accept(Door::Http, stream), address)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.port.local_addr()
+async fn serve_one(connection: Connection, pages: Router, stopping: CancellationToken) {
+    let (io, pages) = (TokioIo::new(connection), TowerToHyperService::new(pages));
+    let mut served = pin!(Builder::new().max_buf_size(HEAD_BYTES).serve_connection(io, pages));
+    let ended = tokio::select! {
+        ended = &mut served => ended,
+        () = stopping.cancelled() => {
+            served.as_mut().graceful_shutdown();
+            served.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "an HTTP connection has failed");
     }
 }

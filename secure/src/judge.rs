@@ -71,7 +71,7 @@ impl Tokens {
         let unknown =
             |message| ApiError::new(ErrorKind::Unauthenticated, message).with_not_applied();
         let Some(shown) = headers.get(AUTHORIZATION) else {
-            let message = "this needs a token: `authorization: Bearer TOKEN`, or vmemkv --token";
+            let message = "this needs a token: `authorization: Bearer TOKEN`";
             return Err(unknown(message));
         };
         let token = shown.as_bytes().split_at_checked(SCHEME.len());

@@ -41,6 +41,7 @@ mod reread;
 mod revocable;
 #[cfg(feature = "tokens")]
 mod rights;
+mod seldom;
 mod settings;
 mod tls;
 mod token;
@@ -65,7 +66,7 @@ pub use guard::{Caller, Guard, Guarded, Load};
 #[cfg(feature = "authority")]
 pub use host::Host;
 #[cfg(feature = "http")]
-pub use http::HttpListener;
+pub use http::serve_http;
 #[cfg(feature = "tokens")]
 pub use judge::{Judge, Judged};
 #[cfg(feature = "tokens")]

@@ -76,6 +76,17 @@ impl Tls {
     pub(crate) fn seconds_left(&self) -> Option<u64> {
         self.in_force.load().expiry.seconds_left()
     }
+
+    /// Puts all files into force; whether they differ from what was `read`.
+    fn renew(&self, read: &mut Pems) -> Result<bool, TlsError> {
+        let pems = self.files.read()?;
+        if *read == pems {
+            return Ok(false);
+        }
+        self.in_force.store(Arc::new(InForce::checked(&self.files, &pems, self.doors)?));
+        *read = pems;
+        Ok(true)
+    }
 }
 
 impl Reread for Tls {
@@ -85,29 +96,18 @@ impl Reread for Tls {
     fn look(&self) -> Result<bool, TlsError> {
         #[cfg(feature = "http")]
         self.in_force.load().expiry.remind();
-        let pems = self.files.read()?;
         let mut read = self.read.lock();
-        if *read == pems {
-            return Ok(false);
-        }
-        match InForce::checked(&self.files, &pems, self.doors) {
-            Ok(in_force) => {
-                self.in_force.store(Arc::new(in_force));
-                *read = pems;
-                Ok(true)
+        self.renew(&mut read).or_else(|error| {
+            // An authority that was taken out is trusted no more, whatever is wrong with the certificate.
+            let pems = self.files.read_ca(&read)?;
+            if *read == pems {
+                return Err(error);
             }
-            Err(error) => {
-                // An authority that was taken out is trusted no more, whatever is wrong with the certificate.
-                let pems = pems.with_identity_of(&read);
-                if *read == pems {
-                    return Err(error);
-                }
-                self.in_force.store(Arc::new(InForce::new(&self.files, &pems, self.doors)?));
-                *read = pems;
-                tracing::warn!(%error, "the new ca is in force, with the old certificate");
-                Ok(false)
-            }
-        }
+            self.in_force.store(Arc::new(InForce::new(&self.files, &pems, self.doors)?));
+            *read = pems;
+            tracing::warn!(%error, "the new ca is in force, with the old certificate");
+            Ok(false)
+        })
     }
 }
 

@@ -225,6 +225,15 @@ async fn a_process_takes_no_certificate_that_is_not_for_both_ends_of_a_call() {
 
 #[tokio::test]
 async fn an_authority_that_is_taken_out_is_not_trusted_though_it_has_signed_the_own_certificate() {
+    take_the_authority_out(None).await;
+}
+
+#[tokio::test]
+async fn an_authority_that_is_taken_out_is_not_trusted_though_the_own_key_is_missing() {
+    take_the_authority_out(Some("server.key")).await;
+}
+
+async fn take_the_authority_out(missing: Option<&'static str>) {
     let (own, new) = (Certificates::new(), Authority::create().unwrap());
     let address = serve(own.process("server", true), Door::Clients).await;
     own.write("old", &own.authority.to_pem());
@@ -232,6 +241,9 @@ async fn an_authority_that_is_taken_out_is_not_trusted_though_it_has_signed_the_
     let old =
         TlsFiles::signed_by(path("old.crt")).with_identity(path("client.crt"), path("client.key"));
     assert!(gets_through(&old, address).await);
+    if let Some(name) = missing {
+        std::fs::remove_file(path(name)).unwrap();
+    }
     own.write("ca", &new.to_pem());
     until("it is shut out", async || !gets_through(&old, address).await).await;
 }

@@ -78,7 +78,7 @@ where
         let load = caller.map(|caller| Arc::clone(&caller.load)).unwrap_or_default();
         let path = request.uri().path();
         let mut guard = CallGuard::begin(Arc::clone(&node), path);
-        match self.admit(path) {
+        match self.admit(&request) {
             Ok(place) => guard.place = Some(place),
             Err(error) => {
                 let response = error.to_status().into_http::<Body>();
@@ -108,11 +108,11 @@ where
 }
 
 impl<S> CallService<S> {
-    fn admit(&self, path: &str) -> Result<CallPlace, ApiError> {
+    fn admit(&self, request: &Request<Body>) -> Result<CallPlace, ApiError> {
         let CallLayer { node, places } = &self.layer;
-        if !path.starts_with("/grpc.") && node.stopping.is_cancelled() {
+        if !request.uri().path().starts_with("/grpc.") && node.stopping.is_cancelled() {
             return Err(io_pool::closing());
         }
-        places.take(path).inspect_err(|_| Metrics::count(&node.metrics.shed))
+        places.take(request).inspect_err(|_| Metrics::count(&node.metrics.shed))
     }
 }

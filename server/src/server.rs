@@ -18,7 +18,7 @@ use tonic_health::server::HealthReporter;
 use tower::ServiceBuilder;
 use vmemkv_proto::FILE_DESCRIPTOR_SET;
 use vmemkv_secure::transport::{self, PortSettings};
-use vmemkv_secure::{Door, Guard, HttpListener, Wire};
+use vmemkv_secure::{Door, Guard, Wire, serve_http};
 use vmemkv_trace::{SetLogFilter, TraceLayer};
 
 use crate::clock::{BootClock, Clock};
@@ -131,7 +131,9 @@ impl Server {
             .service(methods);
         let (settings, stopping) = (port_settings(&node.config.limits), node.stopping.clone());
         let grpc = tokio::spawn(transport::serve(incoming, service, settings, stopping));
-        let http = tokio::spawn(serve_http(http_listener, Arc::clone(&node)));
+        // It answers while the server stops, and ends with its task.
+        let (pages, never) = (http::routes(Arc::clone(&node)), CancellationToken::new());
+        let http = tokio::spawn(serve_http(http_listener, node.wire.clone(), pages, never));
         let tasks = vec![http];
         // Opening a directory may take long: probes and callers get answers meanwhile. From here on, whatever
         // ends the start drops a server, and so everything of it.
@@ -241,13 +243,6 @@ fn advertised_http(address: &str, http_addr: SocketAddr) -> String {
             format!("{host}:{}", http_addr.port())
         }
         _ => http_addr.to_string(),
-    }
-}
-
-async fn serve_http(listener: TcpListener, node: Arc<Node>) {
-    let listener = HttpListener::new(node.wire.clone(), listener);
-    if let Err(error) = axum::serve(listener, http::routes(node)).await {
-        tracing::error!(%error, "the HTTP port failed");
     }
 }
 

@@ -8,6 +8,6 @@ pub mod fixtures;
 pub mod torture;
 
 pub use fixtures::{
-    Dataset, Dev, HeldPorts, Pair, Process, RouterPlace, Turn, folder, folder_in, keep, load, tie,
-    turn, vmemkv,
+    Dataset, Dev, HeldPorts, Pair, Process, RouterPlace, Tokens, Turn, folder, folder_in, keep,
+    load, tie, turn, vmemkv,
 };

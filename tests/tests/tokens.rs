@@ -5,13 +5,14 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use futures::stream::iter;
+use futures::TryStreamExt as _;
+use futures::future::{BoxFuture, ok};
+use futures::stream::{iter, pending};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Response, Status, Streaming};
 use vmemkv_client::Client;
 use vmemkv_proto::internal::v1::MapChangedRequest;
 use vmemkv_proto::internal::v1::node_client::NodeClient;
@@ -19,42 +20,10 @@ use vmemkv_proto::v1;
 use vmemkv_proto::v1::batch_operation::Operation;
 use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::v1::{batch_get_result, batch_put_result};
-use vmemkv_tests::{Dev, Process, RouterPlace, turn, vmemkv};
+use vmemkv_tests::{Dev, Process, RouterPlace, Tokens, turn, vmemkv};
 
 const VMEMKV: &str = env!("CARGO_BIN_EXE_vmemkv-under-test");
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A file of tokens, as `vmemkv token new` makes it.
-struct Tokens {
-    folder: PathBuf,
-    entries: Vec<String>,
-}
-
-impl Tokens {
-    fn new(folder: &Path) -> Result<Self> {
-        let mut tokens = Self { folder: folder.to_owned(), entries: Vec::new() };
-        let own = tokens.file("own");
-        tokens.make(&["cluster", "--role", "cluster", "--out", &own])?;
-        Ok(tokens)
-    }
-
-    fn file(&self, name: &str) -> String {
-        self.folder.join(name).to_string_lossy().into_owned()
-    }
-
-    /// Makes a token, and its entry.
-    fn make(&mut self, arguments: &[&str]) -> Result<String> {
-        let made = vmemkv(VMEMKV).args(["token", "new"]).args(arguments).output()?;
-        let told = String::from_utf8(made.stderr)?;
-        ensure!(made.status.success(), "{told}");
-        self.entries.push(String::from_utf8(made.stdout)?);
-        Ok(told.split_whitespace().last().unwrap_or_default().to_owned())
-    }
-
-    fn write(&self) -> Result<()> {
-        Ok(std::fs::write(self.file("tokens.toml"), self.entries.concat())?)
-    }
-}
 
 fn asks<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
@@ -232,7 +201,7 @@ async fn keys_are_guarded(address: &str, shop: &str, reader: &str, admin: &str) 
 async fn nobody_gets_more_than_its_token_is_good_for() -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
-    let mut tokens = Tokens::new(folder.path())?;
+    let mut tokens = Tokens::new(VMEMKV, folder.path())?;
     let admin = tokens.make(&["admin", "--role", "admin"])?;
     let reader = tokens.make(&["reader"])?;
     let shop = tokens.make(&["shop", "--role", "write", "--prefix", "shop:"])?;
@@ -292,25 +261,42 @@ async fn nobody_gets_more_than_its_token_is_good_for() -> Result<()> {
     }
 
     // A token that is taken away ends what it has begun.
-    let mut router = v1::router_client::RouterClient::new(channel(&dev.router).await?);
-    let watch = asks(&shop, v1::WatchShardMapRequest::default());
-    let mut map = router.watch_shard_map(watch).await?.into_inner();
-    ensure!(map.message().await?.is_some());
-    let mut kv = KvClient::new(channel(&dev.server).await?);
-    let frames = asks(&shop, futures::stream::pending());
-    let mut answers = kv.batch_get(frames).await?.into_inner();
+    let streams = open_streams(&dev, &shop).await?;
     tokens.entries.pop();
     tokens.write()?;
-    let ended = async {
-        while map.message().await?.is_some() {}
-        Ok::<_, Status>(())
-    };
-    ensure!(code(tokio::time::timeout(PATIENCE, ended).await?) == Some(Code::Unauthenticated));
-    let ended = tokio::time::timeout(PATIENCE, answers.message()).await?;
-    ensure!(code(ended) == Some(Code::Unauthenticated));
+    for (name, end) in streams {
+        let ended = tokio::time::timeout(PATIENCE, end).await.map(code);
+        ensure!(ended == Ok(Some(Code::Unauthenticated)), "{name}: {ended:?}");
+    }
     ensure!(run(&shop, &["get", "shop:1"])?.0 == Some(1));
     ensure!(run(&reader, &["get", "shop:1"])?.0 == Some(0));
     Ok(())
+}
+
+/// Reads a stream to its end.
+type End = BoxFuture<'static, Result<(), Status>>;
+
+/// Opens each stream that does not end by itself, at each port that has it.
+async fn open_streams(dev: &Dev, token: &str) -> Result<Vec<(String, End)>> {
+    fn end<T: 'static>(answers: Response<Streaming<T>>) -> End {
+        Box::pin(answers.into_inner().try_for_each(|_| ok(())))
+    }
+    let mut router = v1::router_client::RouterClient::new(channel(&dev.router).await?);
+    let map = router.watch_shard_map(asks(token, v1::WatchShardMapRequest::default())).await?;
+    let mut streams = vec![("WatchShardMap".to_owned(), end(map))];
+    for (port, address) in [("router", &dev.router), ("server", &dev.server)] {
+        let mut kv = KvClient::new(channel(address).await?);
+        let shop =
+            v1::WatchRequest { start: "shop:".into(), end: "shop;".into(), ..Default::default() };
+        let opened = [
+            ("Watch", end(kv.watch(asks(token, shop)).await?)),
+            ("BatchGet", end(kv.batch_get(asks(token, pending())).await?)),
+            ("BatchPut", end(kv.batch_put(asks(token, pending())).await?)),
+            ("BatchScan", end(kv.batch_scan(asks(token, pending())).await?)),
+        ];
+        streams.extend(opened.map(|(method, end)| (format!("{method} at the {port}"), end)));
+    }
+    Ok(streams)
 }
 
 /// A second's worth at once, then no more than the rate: frames wait, and calls that would wait for long are refused.
@@ -319,7 +305,7 @@ async fn a_token_is_good_for_so_many_operations_a_second() -> Result<()> {
     const PER_S: usize = 100;
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
-    let mut tokens = Tokens::new(folder.path())?;
+    let mut tokens = Tokens::new(VMEMKV, folder.path())?;
     let rate = PER_S.to_string();
     let slow = [(); 2].map(|()| tokens.make(&["slow", "--operations-per-s", &rate]));
     let [at_router, at_server] = slow;
@@ -373,7 +359,7 @@ async fn a_token_is_good_for_so_many_operations_a_second() -> Result<()> {
 async fn a_batch_that_is_worth_more_time_than_its_client_waits_is_slowed_and_done() -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
-    let mut tokens = Tokens::new(folder.path())?;
+    let mut tokens = Tokens::new(VMEMKV, folder.path())?;
     let slow = tokens.make(&["slow", "--role", "write", "--operations-per-s", "100"])?;
     let slowest = tokens.make(&["slowest", "--role", "write", "--operations-per-s", "1"])?;
     let free = tokens.make(&["free", "--role", "write"])?;
@@ -438,7 +424,7 @@ async fn a_batch_that_is_worth_more_time_than_its_client_waits_is_slowed_and_don
 fn a_group_of_routers_knows_its_own_by_their_token() -> Result<()> {
     let _turn = turn();
     let folder = vmemkv_tests::folder()?;
-    let mut tokens = Tokens::new(folder.path())?;
+    let mut tokens = Tokens::new(VMEMKV, folder.path())?;
     let admin = tokens.make(&["admin", "--role", "admin"])?;
     tokens.write()?;
     let files = |section: &str| {

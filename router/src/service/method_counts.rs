@@ -14,7 +14,6 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 use vmemkv_proto::{method_paths, v1};
-use vmemkv_secure::transport::encoded;
 use vmemkv_secure::unwind::caught_call;
 use vmemkv_secure::{Buffers, CallPlaces, Caller, Pace};
 use vmemkv_trace::CallLog;
@@ -162,7 +161,7 @@ where
         let CountLayer { counts, places, buffers } = &self.layer;
         let path = request.uri().path();
         let mut counted = CountedCall::begin(Arc::clone(counts.of(path)));
-        match places.take(path) {
+        match places.take(&request) {
             Ok(place) => counted.place = Some(place),
             Err(error) => {
                 counts.shed.fetch_add(1, Ordering::Relaxed);
@@ -177,7 +176,7 @@ where
         let call = caught_call(&mut self.inner, request);
         Box::pin(async move {
             match call.await {
-                Ok(response) => Ok(counted.answer(encoded::unwrap(response))),
+                Ok(response) => Ok(counted.answer(response)),
                 Err(error) => {
                     counted.fail();
                     Err(error)

@@ -1,8 +1,8 @@
 //! Streams of answers on their way past tonic's encoder. That would copy what is in wire format already, and it keeps the
 //! memory of its largest message until its stream ends.
 //!
-//! A method answers with [`response`] or [`encode`], and [`unwrap`], the innermost layer of the port, puts the body in its place. The
-//! request still passes through everything that tonic and the layers check.
+//! A method answers with [`response`] or [`encode`], and [`unwrap`], the innermost layer of the port, puts the body in its place. It
+//! must be the innermost: what a layer within it did to the body, such as ending it with its token, would be lost.
 //!
 //! Invariants: messages leave in their order; the body ends with one status, behind all messages before it; nothing is
 //! kept of a message that has left.

@@ -1,10 +1,12 @@
 //! Accepted connections.
 //!
 //! Invariants: `TCP_NODELAY` is set; once the kill token is cancelled, or its time is up, a connection fails at the
-//! next moment it is looked at, and it is looked at then.
+//! next moment it is looked at, and it is looked at then; one that takes no answers and [goes on calling](MOST_UNHEARD_CALLS) fails too.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,6 +24,10 @@ const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// How long to wait after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+
+/// So many calls may begin while a connection takes nothing. A call that its caller resets counts against no limit of
+/// streams any more, but HTTP/2 keeps its memory until it can write again.
+const MOST_UNHEARD_CALLS: usize = 16_384;
 
 /// The connections of `listener`; each ends when `kill` is cancelled or after `lifetime`.
 pub fn connections(
@@ -53,6 +59,10 @@ pub struct Accepted {
     expired: Option<Pin<Box<tokio::time::Sleep>>>,
     is_cut: bool,
     pub(super) unanswered: Unanswered,
+    /// How many calls have begun. Relaxed: counted and read by the connection's task.
+    pub(super) calls: Arc<AtomicUsize>,
+    /// How many that were when a write had to wait, as long as it does.
+    blocked_at: Option<usize>,
 }
 
 impl Accepted {
@@ -65,6 +75,8 @@ impl Accepted {
             killed: Box::pin(kill.child_token().cancelled_owned()),
             expired: lifetime.map(|lifetime| Box::pin(tokio::time::sleep(lifetime))),
             is_cut: false,
+            calls: Arc::default(),
+            blocked_at: None,
         }
     }
 
@@ -74,6 +86,15 @@ impl Accepted {
             || self.killed.as_mut().poll(cx).is_ready()
             || self.expired.as_mut().is_some_and(|expired| expired.as_mut().poll(cx).is_ready());
         self.is_cut
+    }
+
+    fn note_write(&mut self, waits: bool) {
+        if waits {
+            let calls = self.calls.load(Ordering::Relaxed);
+            self.is_cut |= calls - *self.blocked_at.get_or_insert(calls) > MOST_UNHEARD_CALLS;
+        } else {
+            self.blocked_at = None;
+        }
     }
 
     /// What an operation says: pending ones are given up when the connection is cut.
@@ -121,6 +142,7 @@ impl AsyncWrite for Accepted {
             return Poll::Ready(Err(cut()));
         }
         let outcome = Pin::new(&mut self.outbox).poll_write_vectored(cx, bufs);
+        self.note_write(outcome.is_pending());
         self.outcome(cx, outcome)
     }
 
@@ -159,7 +181,8 @@ fn cut() -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt as _;
+    use futures::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
 
     use super::*;
@@ -182,6 +205,22 @@ mod tests {
         kill.cancel();
         let error = reader.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
+    }
+
+    #[tokio::test]
+    async fn who_goes_on_calling_and_takes_no_answers_is_cut() {
+        let (mut connection, mut client) = pair(&CancellationToken::new(), None).await;
+        let (calls, answer) = (Arc::clone(&connection.calls), vec![0; 1 << 20]);
+        for is_last in [false, false, true] {
+            let mut unread = connection.write(&answer).await.unwrap();
+            while let Some(written) = connection.write(&answer).now_or_never() {
+                unread += written.unwrap();
+            }
+            calls.fetch_add(MOST_UNHEARD_CALLS + usize::from(is_last), Ordering::Relaxed);
+            let is_cut = connection.write(&answer).now_or_never().map(|it| it.is_err());
+            assert_eq!(is_cut, is_last.then_some(true));
+            client.read_exact(&mut vec![0; unread]).await.unwrap();
+        }
     }
 
     #[tokio::test]

@@ -8,6 +8,8 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +31,9 @@ use super::incoming::Accepted;
 
 /// How long a peer may take to answer an HTTP/2 ping.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A connection is closed once it has had so many streams reset for its faults: each reset takes memory until it is
+/// read (CVE-2019-9514). Well above the library's 1,024, since they add up over a life that may be months.
+const MOST_RESETS: usize = 8192;
 
 /// How a port speaks HTTP/2.
 #[derive(Clone, Copy, Debug)]
@@ -90,8 +95,9 @@ async fn serve_one<S, B>(
     B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
 {
     let (caller, service) = (connection.connect_info(), RefCell::new(service));
-    let unanswered = connection.unanswered.clone();
+    let (unanswered, begun) = (connection.unanswered.clone(), Arc::clone(&connection.calls));
     let service = service_fn(move |mut request: Request<Incoming>| {
+        begun.fetch_add(1, Ordering::Relaxed);
         request.extensions_mut().insert(caller.clone());
         unanswered.until(service.borrow_mut().call(request.map(Body::new)))
     });
@@ -127,8 +133,7 @@ fn builder(settings: &PortSettings, inbox: Inbox) -> Builder<Inbox> {
         .initial_stream_window_size(settings.stream_window_bytes)
         .initial_connection_window_size(settings.connection_window_bytes)
         .max_concurrent_streams(settings.max_concurrent_streams)
-        // They would add up over the life of a connection, which may be months.
-        .max_local_error_reset_streams(None)
+        .max_local_error_reset_streams(MOST_RESETS)
         .keep_alive_interval(settings.keepalive)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     http2

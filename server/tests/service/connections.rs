@@ -8,12 +8,16 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
 
-use crate::harness::{Fixture, eventually, get};
+use crate::harness::{Fixture, channel, eventually, get};
 
 const HANGS: Duration = Duration::from_secs(60);
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Kinds of frames.
+const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
@@ -25,6 +29,7 @@ const END_HEADERS: u8 = 4;
 /// Codes of errors.
 const REFUSED_STREAM: u32 = 7;
 const CANCEL: u32 = 8;
+const ENHANCE_YOUR_CALM: u32 = 11;
 
 #[derive(Debug)]
 struct Frame {
@@ -53,11 +58,15 @@ fn headers(stream: u32, fields: &[(&str, &str)]) -> Vec<u8> {
 
 /// Begins a BatchGet that asks for nothing and never ends.
 fn batch_get(stream: u32) -> Vec<u8> {
+    call(stream, "/vmemkv.v1.Kv/BatchGet")
+}
+
+fn call(stream: u32, path: &str) -> Vec<u8> {
     let fields = [
         (":method", "POST"),
         (":scheme", "http"),
         (":authority", "test"),
-        (":path", "/vmemkv.v1.Kv/BatchGet"),
+        (":path", path),
         ("content-type", "application/grpc"),
         ("te", "trailers"),
     ];
@@ -73,7 +82,7 @@ struct Rude {
 impl Rude {
     async fn connect(fixture: &Fixture) -> Self {
         let mut socket = TcpStream::connect(fixture.server.grpc_addr()).await.unwrap();
-        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        socket.write_all(PREFACE).await.unwrap();
         let mut rude = Self { socket, was_asked_to_end: false };
         rude.send(SETTINGS, 0, 0, &[]).await;
         rude
@@ -193,4 +202,46 @@ async fn without_a_grace_an_old_connection_ends_with_its_last_stream() {
     rude.next(|frame| frame.kind == PING).await.expect("it is not served any more");
     rude.send(RST_STREAM, 0, 1, &CANCEL.to_be_bytes()).await;
     rude.until_closed().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flood_of_frames_that_need_resets_ends_its_connection() {
+    const LAST: u32 = 20_001;
+    let fixture = Fixture::start().await;
+    let mut rude = Rude::connect(&fixture).await;
+    // All before it count as closed.
+    assert!(rude.is_let_in(LAST).await);
+    let flood: Vec<u8> = (1..LAST).step_by(2).flat_map(|at| frame(DATA, 0, at, &[0])).collect();
+    rude.socket.write_all(&flood).await.unwrap();
+    let end = rude.next(|frame| frame.kind == GOAWAY || frame.stream == LAST - 2).await;
+    // The close may overtake the reason.
+    if let Some(end) = end {
+        assert_eq!(end.kind, GOAWAY, "all of it was answered");
+        assert_eq!(end.payload[4..8], ENHANCE_YOUR_CALM.to_be_bytes());
+    }
+    fixture.client().await.get(get("a")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn probes_that_stall_are_shed_and_keep_out_no_other_connection() {
+    let fixture = Fixture::configured(|config| config.limits.max_concurrent_calls = 8).await;
+    let mut rude = Rude::connect(&fixture).await;
+    for stream in (1..200).step_by(2) {
+        rude.socket.write_all(&call(stream, "/grpc.health.v1.Health/Check")).await.unwrap();
+    }
+    rude.next(|frame| frame.stream == 199).await.unwrap();
+    assert_eq!(fixture.metric("vmemkv_rpc_shed_total").await, 100 - 8 - 4);
+    let mut other = HealthClient::new(channel(&fixture.server).await);
+    for _ in 0..10 {
+        other.check(HealthCheckRequest::default()).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_http_port_speaks_no_http_2() {
+    let fixture = Fixture::start().await;
+    let mut socket = TcpStream::connect(fixture.server.http_addr()).await.unwrap();
+    socket.write_all(PREFACE).await.unwrap();
+    let answer = Rude { socket, was_asked_to_end: false }.next(|_| true).await;
+    assert!(answer.is_none(), "{answer:?}");
 }
