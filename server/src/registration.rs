@@ -50,17 +50,22 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut member = Member { node, routers, deciding: None };
     let mut backoff = Backoff::new(FIRST_WAIT);
     loop {
-        match member.register().await {
+        let failure = match member.register().await {
             Ok(session) => {
                 backoff.reset();
                 let failure = member.stay(session).await;
                 tracing::warn!(%failure, "registering again");
-                member.tell_waiting(&failure);
+                failure
             }
             Err(failure) => {
                 tracing::warn!(%failure, "registration failed");
-                member.tell_waiting(&failure);
+                failure
             }
+        };
+        member.tell_waiting(&failure);
+        if matches!(failure, Failure::Refused(_)) {
+            // That router may be the one that is wrong: of another cluster, or with an old file of tokens.
+            member.routers.turn_to_next();
         }
         tokio::time::sleep(backoff.next(rand::random())).await;
     }

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use vmemkv_engine::{Engine, InstanceInfo, InstanceState as Held, KeyRange, ShardId, ShardInfo};
+use vmemkv_engine::{Engine, InstanceInfo, InstanceState as Held, KeyRange, ShardId};
 use vmemkv_failpoint::breaks;
 use vmemkv_proto::internal::v1::{AssignedShard, InstanceState, ShardInstance};
 use vmemkv_proto::v1::Shard;
@@ -29,8 +29,9 @@ pub(super) fn apply(
     let node_id = engine.identity().node_id;
     let _change = node.ownership.change();
     let before = node.ownership.table();
-    let here = Here::new(engine.shards());
-    let copies = Copies::new(&engine);
+    // One look for both: a shard that is being sealed is in one of them.
+    let (own, copies) = engine.instances().into_iter().partition(|it| it.state == Held::Own);
+    let (here, copies) = (Here::new(own), Copies::new(copies));
     let counters: HashMap<u64, &Arc<Requests>> =
         before.shards().iter().map(|old| (old.shard.shard_id, &old.requests)).collect();
     let mut owned = Vec::with_capacity(assigned.len());
@@ -97,10 +98,10 @@ pub(super) fn withdraw(node: &Node, assigned: &[AssignedShard]) {
 }
 
 /// The data that is here, by the start of its range.
-struct Here(BTreeMap<Vec<u8>, ShardInfo>);
+struct Here(BTreeMap<Vec<u8>, InstanceInfo>);
 
 impl Here {
-    fn new(infos: Vec<ShardInfo>) -> Self {
+    fn new(infos: Vec<InstanceInfo>) -> Self {
         Self(infos.into_iter().map(|info| (info.range.start.clone(), info)).collect())
     }
 
@@ -112,8 +113,8 @@ impl Here {
         let fits = right.range.end == shard.end[..]
             && left.epoch == shard.epoch + 1
             && right.epoch == shard.epoch + 1;
-        let half = |info: &ShardInfo| Shard {
-            shard_id: info.id.0,
+        let half = |info: &InstanceInfo| Shard {
+            shard_id: info.shard.0,
             start: info.range.start.clone().into(),
             end: info.range.end.clone().into(),
             epoch: info.epoch,
@@ -137,7 +138,7 @@ impl Here {
             if info.epoch != left.epoch.max(right.epoch) + 1 {
                 continue;
             }
-            let (left_id, right_id, id) = (left.shard_id, right.shard_id, info.id.0);
+            let (left_id, right_id, id) = (left.shard_id, right.shard_id, info.shard.0);
             tracing::debug!(left_id, right_id, id, "merged here, and not yet in the map");
             let one = Shard {
                 shard_id: id,
@@ -168,7 +169,7 @@ fn settle(
         return Ok((ShardState::Serving, halves.into()));
     }
     let state = match here.0.get(&range.start) {
-        Some(info) if info.id.0 == id && info.range == range && info.epoch == epoch => {
+        Some(info) if info.shard.0 == id && info.range == range && info.epoch == epoch => {
             if born {
                 ShardState::Unconfirmed
             } else {
@@ -179,7 +180,7 @@ fn settle(
             tracing::error!(
                 shard_id = id,
                 epoch,
-                local_shard_id = info.id.0,
+                local_shard_id = info.shard.0,
                 local_epoch = info.epoch,
                 "the data here is of another shard, epoch or range: it is not served"
             );
@@ -245,5 +246,42 @@ pub(super) fn instance(info: &InstanceInfo) -> ShardInstance {
         state: state as i32,
         operation_id: info.by.operation,
         attempt: info.by.attempt,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use vmemkv_engine::io::OsDisk;
+    use vmemkv_engine::io::testing::Operation;
+    use vmemkv_engine::{MoveId, Options, ShardEnd, Sharding};
+
+    use super::*;
+    use crate::clock::ManualClock;
+    use crate::config::Config;
+    use crate::gate::GateDisk;
+
+    #[test]
+    fn a_shard_that_is_being_sealed_is_not_taken_for_lost() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = GateDisk::new(Arc::new(OsDisk::new(dir.path())));
+        let options = Options { sharding: Sharding::Managed, ..Options::for_tests() };
+        let clock = Arc::new(ManualClock::default());
+        let node = Node::new(Config::default(), "here:1".to_owned(), String::new(), clock, None);
+        node.set_engine(Engine::open_on(disk.clone(), options).unwrap());
+        let (engine, id) = (node.engine().unwrap(), ShardId(1));
+        engine.create_shard(id, &KeyRange::all(), 1).unwrap();
+        let frozen = engine.freeze_shard(id, 1, Duration::from_secs(60)).unwrap();
+        let end = ShardEnd { revision: frozen.revision, ..ShardEnd::default() };
+        let node_id = engine.identity().node_id;
+        let shard = Some(Shard { shard_id: id.0, epoch: 1, node_id, ..Shard::default() });
+        std::thread::scope(|threads| {
+            let sync = disk.close(Operation::Sync, "wal/");
+            threads.spawn(|| engine.seal_shard(id, 1, MoveId { operation: 5, attempt: 1 }, &end));
+            sync.reached();
+            apply(&node, vec![AssignedShard { shard, born: false }], 2).unwrap();
+            assert_eq!(node.ownership.table().shards()[0].state, ShardState::Serving);
+        });
     }
 }

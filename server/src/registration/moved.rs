@@ -65,10 +65,8 @@ pub(super) fn tell_again(node: &Node, moves: &Moves) {
 pub(super) struct Copies(HashMap<u64, InstanceInfo>);
 
 impl Copies {
-    pub(super) fn new(engine: &Engine) -> Self {
-        let unserved = |instance: &InstanceInfo| instance.state != InstanceState::Own;
-        let all = engine.instances().into_iter().filter(unserved);
-        Self(all.map(|instance| (instance.shard.0, instance)).collect())
+    pub(super) fn new(unserved: Vec<InstanceInfo>) -> Self {
+        Self(unserved.into_iter().map(|instance| (instance.shard.0, instance)).collect())
     }
 
     /// How an assigned shard is here, if it is a copy: sealed; or complete, and owned from now on.

@@ -85,9 +85,14 @@ impl Routers {
                 }
                 Err(status) => reason = said_by(address, &status),
             }
-            self.current = (self.current + 1) % self.routers.len();
+            self.turn_to_next();
         }
         Err(Failure::Unreachable(reason))
+    }
+
+    /// The next call begins with another router, if there is one.
+    pub(super) fn turn_to_next(&mut self) {
+        self.current = (self.current + 1) % self.routers.len().max(1);
     }
 }
 

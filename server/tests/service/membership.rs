@@ -54,7 +54,10 @@ async fn every_router_is_tried() {
     follower.with(|script| script.fail = Some(Status::unavailable("not the leader")));
     let mut config = config(dir.path(), &router);
     let closed = "127.0.0.1:1".to_owned();
-    config.routers = vec![closed, follower.address.to_string(), router.address.to_string()];
+    let stranger = FakeRouter::start(&[]).await;
+    stranger.with(|script| script.fail = Some(Status::failed_precondition("another cluster")));
+    config.routers = vec![closed];
+    config.routers.extend([&follower, &stranger, &router].map(|it| it.address.to_string()));
     let server = Server::start(config).await.unwrap();
     ready(&server).await;
     assert!(!follower.with(|script| script.registered.is_empty()));
