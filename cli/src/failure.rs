@@ -210,6 +210,9 @@ impl From<ApiError> for Failure {
             Code::Unauthenticated if error.message.contains("certificate") => {
                 "give --cert and --key"
             }
+            Code::Unauthenticated if error.message.contains("not known") => {
+                "it is mistyped or revoked: check VMEMKV_TOKEN or --token, or ask for a new one"
+            }
             Code::Unauthenticated => {
                 "set VMEMKV_TOKEN, or give --token; whoever runs the service has one for you"
             }

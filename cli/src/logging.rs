@@ -93,7 +93,7 @@ fn parse(filter: &str) -> std::result::Result<EnvFilter, String> {
     let (keys, rest): (Vec<_>, Vec<_>) =
         filter.split(',').partition(|part| part.trim().starts_with(KEYS));
     let keys = keys.last().map_or_else(|| format!("{KEYS}=off"), |part| part.trim().to_owned());
-    let rest = rest.join(",");
+    let rest = if rest.is_empty() { "info".to_owned() } else { rest.join(",") };
     let quiet = match rest.trim().to_ascii_lowercase().as_str() {
         level @ ("info" | "debug" | "trace") => format!("warn,{QUIET},vmemkv={level}"),
         level @ ("warn" | "error") => format!("{level},{QUIET}"),
@@ -117,6 +117,12 @@ mod tests {
         };
         let filters = ["info", "trace", "info,vmemkv=trace", "info,vmemkv_keys=debug"];
         assert_eq!(filters.map(logs_keys), [false, false, false, true]);
+    }
+
+    #[test]
+    fn asking_for_keys_silences_nothing() {
+        let [alone, beside] = ["vmemkv_keys=debug", "info,vmemkv_keys=debug"].map(parse);
+        assert_eq!(alone.unwrap().to_string(), beside.unwrap().to_string());
     }
 
     #[test]

@@ -18,9 +18,13 @@ use crate::node::Node;
 use crate::server::Registration;
 use crate::service::node_admin::state_name;
 
+const INDEX: &str =
+    "A server of vmemkv: /livez, /readyz, /healthz, /metrics. Routers have the status page.\n";
+
 /// The routes of the HTTP port.
 pub(crate) fn routes(node: Arc<Node>) -> Router {
     Router::new()
+        .route("/", get(async || INDEX))
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .route("/healthz", get(healthz))

@@ -32,8 +32,9 @@ fn check_heir(state: &ClusterState, node_id: u64) -> Result<(), Refusal> {
     let has_shards = state.shards.count_of_owner(node_id) > 0;
     let takes = |other: &Node| other.node_id != node_id && other.state == NodeState::Up;
     if has_shards && !state.nodes.iter().any(|other| takes(other)) {
-        let what =
-            format!("no other node is up to take the shards of node {node_id}: add one first");
+        let what = format!(
+            "no other node is up to take the shards of node {node_id}: add one, or undrain one"
+        );
         return Err(Refusal::Precondition(what));
     }
     Ok(())
