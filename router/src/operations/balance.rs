@@ -1,6 +1,6 @@
 //! Which shards move so that no server has much more than its part of the work.
 //!
-//! Invariants: the part of a server is measured by live bytes, requests and shards, and grows with its
+//! Invariants: the part of a server is measured by live bytes, [requests](MeanRates) and shards, and grows with its
 //! capacity; a move never gives its target much more than it leaves its source ([`SLACK`]), so that nothing
 //! goes to and fro while loads are steady; of a server at most one shard moves for this reason, and none while a server is
 //! drained; a shard that was chosen is left alone for [`REST`], whatever became of it, and so are two servers between which
@@ -10,6 +10,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use super::drains::{CROWDED, Leaves, Taker};
+use super::mean_rates::MeanRates;
 use crate::monitor::Load;
 use crate::state::{ClusterState, Node, NodeState, OperationKind, Shard, check_free};
 
@@ -35,6 +36,7 @@ const SHARDS_COUNT: f64 = 0.2;
 #[derive(Debug, Default)]
 pub(super) struct Balance {
     next_look: Duration,
+    rates: MeanRates,
     resting: HashMap<u64, Duration>,
     /// Moves whose end has not been seen.
     chosen: Vec<Leaves>,
@@ -118,7 +120,9 @@ impl Balance {
             return Vec::new();
         }
         let shards = u32::try_from(state.shards.len()).unwrap_or(u32::MAX);
-        self.next_look = now + LOOK_EVERY + LOOK_EVERY_PER_SHARD.saturating_mul(shards);
+        let period = LOOK_EVERY + LOOK_EVERY_PER_SHARD.saturating_mul(shards);
+        self.next_look = now + period;
+        let loads = self.mean_loads(state, load, period);
         self.resting.retain(|_, until| *until > now);
         self.note_failures(state, now);
         let leaves = |node: &Node| {
@@ -127,8 +131,6 @@ impl Balance {
         if state.nodes.iter().any(|node| leaves(node)) {
             return Vec::new();
         }
-        let loads: Vec<(&Shard, Load)> =
-            state.shards.iter().map(|shard| (&**shard, load(shard.shard_id))).collect();
         let scale = Scale::new(&loads);
         let mut owned: Owned<'_> = HashMap::new();
         for (shard, load) in loads {
@@ -151,6 +153,22 @@ impl Balance {
         }
         self.chosen.extend(&chosen);
         chosen
+    }
+
+    /// All shards with their loads, of which the requests are those of the last minutes.
+    fn mean_loads<'a>(
+        &mut self,
+        state: &'a ClusterState,
+        load: impl Fn(u64) -> Load,
+        period: Duration,
+    ) -> Vec<(&'a Shard, Load)> {
+        self.rates.retain(|shard_id| state.shards.get(shard_id).is_some());
+        let mut mean = |shard_id| {
+            let now = load(shard_id);
+            let requests_per_second = self.rates.add(shard_id, now.requests_per_second, period);
+            Load { requests_per_second, ..now }
+        };
+        state.shards.iter().map(|shard| (&**shard, mean(shard.shard_id))).collect()
     }
 
     /// A shard that nobody holds, and that is as it was when it was chosen, has failed to move.

@@ -195,3 +195,27 @@ fn a_target_that_takes_nothing_keeps_nothing_from_others() {
     }
     assert!(counts(&cluster, 3)[2] >= 20, "{:?}", counts(&cluster, 3));
 }
+
+#[test]
+fn a_load_that_comes_and_goes_moves_nothing_and_one_that_stays_does() {
+    let (mut cluster, mut balance) = (state(2, &[[1; 10], [2; 10]].concat()), Balance::default());
+    // How many shards move in these minutes; in each one shard is hot.
+    let mut moves = |minutes: std::ops::Range<u64>, hot: fn(u64) -> u64| {
+        let mut count = 0;
+        for second in minutes.start * 60..minutes.end * 60 {
+            let rate = |id| if id == hot(second / 60) { 50_000.0 } else { 0.0 };
+            let loads = |id| Load { requests_per_second: rate(id), ..load(50) };
+            let now = Duration::from_secs(second);
+            for leaves in balance.choose(&cluster, &takers(&[0; 2]), loads, now) {
+                make(&mut cluster, leaves);
+                count += 1;
+            }
+        }
+        count
+    };
+    let in_turns = |minute| if minute % 4 < 2 { 10 } else { 20 };
+    // It has to see some turns to know them.
+    moves(0..20, in_turns);
+    assert_eq!(moves(20..140, in_turns), 0);
+    assert!(moves(140..155, |_| 10) > 0);
+}

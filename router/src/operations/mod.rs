@@ -13,6 +13,7 @@ mod calls;
 mod cluster_test;
 mod drains;
 mod drive;
+mod mean_rates;
 mod merging;
 mod move_orders;
 mod moving;
