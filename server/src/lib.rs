@@ -35,6 +35,7 @@ mod registration;
 mod server;
 mod service;
 mod shutdown;
+mod throttles;
 
 pub use config::{
     Compression, Config, DirectWrites, Durability, EngineConfig, LimitsConfig, ReadPolicy,

@@ -28,6 +28,7 @@ use crate::orders::Orders;
 use crate::ownership::Ownership;
 use crate::rates::Rates;
 use crate::server::Registration;
+use crate::throttles::Throttles;
 
 /// The shared state of a server.
 pub(crate) struct Node {
@@ -52,6 +53,8 @@ pub(crate) struct Node {
     pub(crate) acknowledger: Acknowledger,
     /// How much may be done with the keys of prefixes.
     pub(crate) rates: Rates,
+    /// How much may be written to shards whose moves are behind.
+    pub(crate) throttles: Throttles,
     /// Which jobs of operators run.
     pub(crate) operator_jobs: Arc<OperatorJobs>,
     /// Counters.
@@ -96,6 +99,7 @@ impl Node {
             pool,
             acknowledger: Acknowledger::default(),
             rates,
+            throttles: Throttles::default(),
             operator_jobs: Arc::default(),
             metrics: Metrics::new(),
             call_log: CallLog::new(slow_ms, method_paths(), Caller::address),

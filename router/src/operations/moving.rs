@@ -246,7 +246,7 @@ impl Driver {
         let (phase, fraction) = standing(now);
         self.note_progress(operation_id, |progress| {
             (progress.phase, progress.fraction) = (phase, fraction);
-            progress.reason.clear();
+            progress.reason.clone_from(&now.reason);
         });
     }
 }

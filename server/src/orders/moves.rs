@@ -9,7 +9,7 @@ mod copy;
 mod import;
 mod stream;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub(crate) struct Moves {
     by_shard: Mutex<HashMap<u64, Arc<Job>>>,
     /// Shards, with their epochs, that have moved here and of which the routers are not told yet.
     come: Mutex<Vec<(u64, u64)>>,
+    /// The operations of which an attempt has fallen behind the log that is kept.
+    outrun: Mutex<HashSet<u64>>,
     /// Held while it is decided about a copy.
     deciding: Mutex<()>,
 }
@@ -100,6 +102,11 @@ impl Moves {
             }
             goes_on
         });
+        self.outrun().retain(|&operation| !is_over(MoveId { operation, attempt: u64::MAX }));
+    }
+
+    fn outrun(&self) -> MutexGuard<'_, HashSet<u64>> {
+        self.outrun.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A shard is served here since a map has given it to this node.

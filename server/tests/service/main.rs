@@ -7,6 +7,7 @@ mod atomic;
 mod backup;
 mod batch;
 mod buffers;
+mod catch_up;
 mod connections;
 mod cut_proxy;
 mod deadline;

@@ -4,20 +4,22 @@
 //! nothing is sealed before the target has said durably that it has everything (M5); writes stop
 //! only for the last, small rest, and go on by themselves; an attempt that has ended seals nothing.
 
+mod catch_up;
+mod convert;
 mod past;
 
-use std::iter::repeat;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
-use vmemkv_engine::{ChangeKind, Changes, CopyChunk, Engine, ErrorKind, Lsn, Revision, ShardEnd};
+use vmemkv_engine::{Changes, Engine, ErrorKind, Lsn, Revision, ShardEnd};
 use vmemkv_failpoint::{breaks, reach};
 use vmemkv_proto::internal::v1::get_move_response::Phase;
 use vmemkv_proto::internal::v1::import_shard_request as pieces;
 use vmemkv_proto::internal::v1::import_shard_request::Piece;
 
+use self::catch_up::CatchUp;
+use self::convert::{bytes_of, changed_bytes, changes_since, entries};
 use super::stream::{Lost, Stream};
 use super::{Job, note_sealed};
 use crate::io_pool::Class;
@@ -68,6 +70,7 @@ pub(super) async fn run(
         job: &job,
         stream: None,
         copied: false,
+        catch_up: CatchUp::KeepsUp,
         after: Revision(0),
         results: Lsn(0),
         requests: 0,
@@ -75,6 +78,9 @@ pub(super) async fn run(
     };
     // What changes while the bulk is copied must still be there after it.
     let _hold = node.engine().ok().map(|engine| engine.hold_log());
+    if node.orders.moves.outrun().contains(&job.by.operation) {
+        copy.throttle();
+    }
     let ended = match copy.bulk().await {
         Ok(()) => copy.follow(&mut seals).await,
         Err(end) => Err(end),
@@ -90,6 +96,7 @@ struct Copy<'a> {
     stream: Option<Stream>,
     /// The bulk is there: changes follow.
     copied: bool,
+    catch_up: CatchUp<'a>,
     /// All up to here has been sent.
     after: Revision,
     /// All results up to here have been sent.
@@ -120,7 +127,14 @@ impl Copy<'_> {
         &self,
         work: impl FnOnce(&Engine, &Job) -> vmemkv_engine::Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.on_engine(work).await?.map_err(|error| End::Failed(error.message().to_owned()))
+        self.on_engine(work).await?.map_err(|error| {
+            if !matches!(error.kind(), ErrorKind::TooOld { .. }) {
+                return End::Failed(error.message().to_owned());
+            }
+            tracing::info!(shard_id = self.job.shard.0, %error, "writers have outrun a copy");
+            self.node.orders.moves.outrun().insert(self.job.by.operation);
+            End::Failed("more was written during the copy than the source keeps of its log".into())
+        })
     }
 
     /// Sends all entries, while the shard is served.
@@ -142,6 +156,7 @@ impl Copy<'_> {
             at_start = false;
             self.deliver(entries(chunk, revision), revision.0, !is_first).await?;
             self.job.progress().copied_bytes += bytes;
+            self.catch_up.grant(bytes);
             if done {
                 break;
             }
@@ -158,15 +173,12 @@ impl Copy<'_> {
     /// Sends what changes until the shard is sealed.
     async fn follow(&mut self, seals: &mut mpsc::Receiver<oneshot::Sender<()>>) -> Result<()> {
         loop {
-            let began = Instant::now();
-            let (sent, caught_up) = self.changes().await?;
-            let small = is_small(sent, caught_up, began);
+            let small = self.round().await?;
             if small && self.results == Lsn(0) {
                 self.send_results().await?;
             }
             {
                 let mut progress = self.job.progress();
-                progress.lag_bytes = sent;
                 if small && progress.phase == Phase::CatchingUp {
                     progress.phase = Phase::CaughtUp;
                 }
@@ -188,7 +200,17 @@ impl Copy<'_> {
         }
     }
 
-    /// Sends a round of changes: how many bytes, and whether that was all. After a lost connection the
+    /// A round of changes; whether it was [small](is_small).
+    async fn round(&mut self) -> Result<bool> {
+        let began = Instant::now();
+        let (sent, caught_up) = self.changes().await?;
+        let small = is_small(sent, caught_up, began);
+        self.job.progress().lag_bytes = sent;
+        self.pace_writers(sent, small).await?;
+        Ok(small)
+    }
+
+    /// Sends the next changes: how many bytes, and whether that was all. After a lost connection the
     /// target says where to go on.
     async fn changes(&mut self) -> Result<(u64, bool)> {
         for _ in 0..CONNECTIONS {
@@ -200,12 +222,25 @@ impl Copy<'_> {
                 return Ok((bytes, caught_up));
             }
             let piece = Piece::Changes(changes_since(self.after, changes));
-            if self.try_deliver(piece, next.0).await? {
-                self.after = next;
-                return Ok((bytes, caught_up));
+            match self.try_deliver(piece, next.0).await {
+                Ok(true) => {
+                    self.after = next;
+                    return Ok((bytes, caught_up));
+                }
+                Ok(false) => {}
+                Err(End::Failed(_)) if self.target_is_further().await => {}
+                Err(end) => return Err(end),
             }
         }
         Err(End::Failed("the connection to the target is lost again and again".to_owned()))
+    }
+
+    /// Asks the target anew where it is: it may have taken a piece of a connection that was given up only after it had
+    /// told the next one.
+    async fn target_is_further(&mut self) -> bool {
+        let believed = self.after;
+        self.stream = None;
+        self.connect().await.is_ok() && self.after > believed
     }
 
     async fn next_changes(&self) -> Result<Changes> {
@@ -236,9 +271,7 @@ impl Copy<'_> {
             }
             self.send_results().await?;
             for _ in 0..LAST_ROUNDS {
-                let began = Instant::now();
-                let (sent, caught_up) = self.changes().await?;
-                if is_small(sent, caught_up, began) {
+                if self.round().await? {
                     break;
                 }
             }
@@ -439,49 +472,6 @@ fn is_small(sent: u64, caught_up: bool, began: Instant) -> bool {
 /// Each order in vain doubles it: a shard moves from a slow disk too, with a longer pause.
 fn freeze_time(seals_in_vain: u32) -> Duration {
     (FREEZE * (1 << seals_in_vain.min(10))).min(LONGEST_FREEZE)
-}
-
-fn bytes_of(chunk: &CopyChunk) -> u64 {
-    chunk.entries.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
-}
-
-fn changed_bytes(changes: &Changes) -> u64 {
-    let bytes = |kind: &ChangeKind| match kind {
-        ChangeKind::Put(value) => value.len(),
-        ChangeKind::Delete => 0,
-    };
-    changes.records.iter().map(|change| (change.key.len() + bytes(&change.kind)) as u64).sum()
-}
-
-fn entries(chunk: CopyChunk, revision: Revision) -> Piece {
-    let expiries = chunk.expiries.into_iter().chain(repeat(0));
-    let entry = |((key, value), expiry_ms): ((Vec<u8>, Vec<u8>), u64)| pieces::Entry {
-        key: key.into(),
-        value: value.into(),
-        expiry_ms,
-    };
-    Piece::Entries(pieces::Entries {
-        entries: chunk.entries.into_iter().zip(expiries).map(entry).collect(),
-        from: chunk.from.into(),
-        covered_to: chunk.covered_to.into(),
-        done: chunk.done,
-        revision: revision.0,
-    })
-}
-
-fn changes_since(after: Revision, changes: Changes) -> pieces::Changes {
-    let next = changes.next.0;
-    let change = |change: vmemkv_engine::Change| pieces::Change {
-        revision: change.revision.0,
-        key: change.key.into(),
-        value: match change.kind {
-            ChangeKind::Put(value) => Some(Bytes::from(value)),
-            ChangeKind::Delete => None,
-        },
-        expiry_ms: change.expiry_ms,
-    };
-    let changes = changes.records.into_iter().map(change).collect();
-    pieces::Changes { changes, after: after.0, next }
 }
 
 #[cfg(test)]

@@ -46,7 +46,8 @@ pub(crate) async fn prepare_import(
     };
     let work = move || {
         reach("move.prepare");
-        let prepared = engine.prepare_import(&import);
+        let prepared =
+            check_memory(&engine, import.shard).and_then(|()| engine.prepare_import(&import));
         reach("move.prepared");
         drop(under_way);
         prepared
@@ -61,6 +62,22 @@ pub(crate) async fn prepare_import(
             _ => Err(to_api(node, &error)),
         },
     }
+}
+
+/// The last tenth of the index's memory is for the shards that are here: without it all of them would refuse new keys.
+fn check_memory(engine: &Engine, shard: ShardId) -> vmemkv_engine::Result<()> {
+    let index = engine.stats().index;
+    let (used, budget) = (index.memory_bytes, index.budget_bytes);
+    // The copy of an earlier attempt is counted, and about to be replaced.
+    let was_let_in = || engine.instances().iter().any(|instance| instance.shard == shard);
+    if used < budget - budget / 10 || was_let_in() {
+        return Ok(());
+    }
+    let why = format!(
+        "its index takes {used} of memory_budget_bytes = {budget}, and from nine tenths on it \
+         takes no shard"
+    );
+    Err(vmemkv_engine::Error::new(ErrorKind::MemoryFull, why))
 }
 
 /// Wipes, durably, what this attempt of a move and older ones have left here.

@@ -23,6 +23,7 @@ pub(super) async fn increment(
     let id = request.request_id.as_ref().map(|id| request_id(id, 0)).transpose()?;
     check_key("key", &request.key)?;
     node.rates.key(&request.key).await?;
+    node.throttles.write(&request.key, size_of::<i64>()).await;
     let admission = node.ownership.admit_key(&request.key, request.route.as_ref())?;
     let engine = node.engine()?;
     let trace = Trace::current();

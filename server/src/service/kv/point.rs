@@ -48,6 +48,7 @@ pub(super) async fn put(
     let route = request.route;
     let put = Put::try_from(request)?;
     node.rates.key(&put.key).await?;
+    node.throttles.write(&put.key, put.value.len()).await;
     let admission = node.ownership.admit_key(&put.key, route.as_ref())?;
     let written = write::write(node, Write::Put(put), id, admission).await?;
     Ok(v1::PutResponse {
@@ -65,6 +66,7 @@ pub(super) async fn delete(
     let route = request.route;
     let delete = Delete::try_from(request)?;
     node.rates.key(&delete.key).await?;
+    node.throttles.write(&delete.key, 0).await;
     let admission = node.ownership.admit_key(&delete.key, route.as_ref())?;
     let written = write::write(node, Write::Delete(delete), id, admission).await?;
     Ok(v1::DeleteResponse {

@@ -1,10 +1,12 @@
 //! Portions: as many operations of a frame as the rates of its caller's token and of its keys let pass at a time.
 //!
 //! Invariants: without a rate a frame is one portion; a portion is empty only if its frame is; who may not have a key, or
-//! still waits for its token, uses up nothing of a prefix.
+//! still waits for its token, uses up nothing of a prefix or of a [throttle](crate::throttles).
 
 use bytes::Bytes;
+use vmemkv_engine::KeyRange;
 use vmemkv_proto::v1;
+use vmemkv_proto::v1::batch_operation::Operation;
 use vmemkv_secure::Role;
 
 use super::caller::Caller;
@@ -16,6 +18,11 @@ pub(super) trait Keyed: Sync {
     const ROLE: Role;
 
     fn key(&self) -> &[u8];
+
+    /// The size of the value that it writes.
+    fn value_bytes(&self) -> usize {
+        0
+    }
 }
 
 impl Keyed for Bytes {
@@ -32,6 +39,10 @@ impl Keyed for v1::BatchOperation {
     fn key(&self) -> &[u8] {
         write::key_of(self)
     }
+
+    fn value_bytes(&self) -> usize {
+        if let Some(Operation::Put(put)) = &self.operation { put.value.len() } else { 0 }
+    }
 }
 
 /// Waits until the first of the operations that are `left` may be done; answers how many.
@@ -46,6 +57,13 @@ pub(super) async fn whole<K: Keyed>(caller: &Caller, operations: &[K]) -> usize 
     caller.access.pace(operations.len()).await;
     let turns = caller.node.rates.frame(&allowed(caller, operations).map(|(_, key)| key));
     turns.wait().await;
+    if K::ROLE == Role::Write {
+        let within = |range: &KeyRange| {
+            let keys = allowed(caller, operations).filter(|(_, key)| range.contains(key));
+            keys.map(|(place, key)| key.len() + operations[place].value_bytes()).sum()
+        };
+        caller.node.throttles.bytes(within).await;
+    }
     operations.len()
 }
 

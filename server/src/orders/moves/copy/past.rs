@@ -10,7 +10,8 @@ use vmemkv_engine::{Change, Changes, Stretch};
 use vmemkv_proto::internal::v1::import_shard_request as pieces;
 use vmemkv_proto::internal::v1::import_shard_request::Piece;
 
-use super::{CHANGES_BYTES, CONNECTIONS, Copy, End, Result, changes_since};
+use super::convert::changes_since;
+use super::{CHANGES_BYTES, CONNECTIONS, Copy, End, Result};
 
 impl Copy<'_> {
     /// Sends the newest of them, behind the copy: before it, a large one would push them out of the target's log.
@@ -35,6 +36,8 @@ impl Copy<'_> {
                 if !self.deliver_past(past_piece(part, changes)).await? {
                     return Ok(());
                 }
+                // It brings the copy no nearer to the writers.
+                self.catch_up.grant(0);
                 self.be_polite(began).await;
             }
         }
