@@ -238,10 +238,20 @@ async fn probes_that_stall_are_shed_and_keep_out_no_other_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_http_port_speaks_no_http_2() {
+async fn the_http_port_makes_few_pages_for_who_reads_none_and_not_for_long() {
+    /// SETTINGS_INITIAL_WINDOW_SIZE.
+    const NO_WINDOW: [u8; 6] = [0, 4, 0, 0, 0, 0];
     let fixture = Fixture::start().await;
-    let mut socket = TcpStream::connect(fixture.server.http_addr()).await.unwrap();
-    socket.write_all(PREFACE).await.unwrap();
-    let answer = Rude { socket, was_asked_to_end: false }.next(|_| true).await;
-    assert!(answer.is_none(), "{answer:?}");
+    let socket = TcpStream::connect(fixture.server.http_addr()).await.unwrap();
+    let mut rude = Rude { socket, was_asked_to_end: false };
+    let fields =
+        [(":method", "GET"), (":scheme", "http"), (":authority", "test"), (":path", "/metrics")];
+    let mut burst = [PREFACE, &frame(SETTINGS, 0, 0, &NO_WINDOW)].concat();
+    burst.extend((1..100).step_by(2).flat_map(|stream| headers(stream, &fields)));
+    rude.socket.write_all(&burst).await.unwrap();
+    let mut pages = 0;
+    while rude.next(|frame| frame.kind == HEADERS).await.is_some() {
+        pages += 1;
+    }
+    assert_eq!(pages, 4);
 }
