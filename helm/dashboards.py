@@ -103,7 +103,7 @@ def cluster():
     by_router = rate("router_calls_total", CLUSTER)
     return [
         number("Healthy", "bool_yes_no", f"min({of_nodes('router_healthy')})", wrong_below=1),
-        number("Routers have a leader", "bool_yes_no", f"max({of_nodes('router_has_leader')})", wrong_below=1),
+        number("Routers have a leader", "bool_yes_no", f"max({of_nodes('router_leads')})", wrong_below=1),
         number("Servers that serve", "none", f"sum({of_nodes('ready')})"),
         number("Shards", "none", f"max({of_nodes('router_shards')})"),
         number("Keys", "short", f"sum({of_nodes('engine_keys')})"),

@@ -4,7 +4,7 @@ groups:
   - name: vmemkv
     rules:
       - alert: VmemkvNoLeader
-        expr: max by (namespace, release) (vmemkv_router_has_leader{job="vmemkv"}) == 0
+        expr: max by (namespace, release) (vmemkv_router_leads{job="vmemkv"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -69,7 +69,7 @@ async fn readyz(State(state): State<HttpState>, RawQuery(query): RawQuery) -> (S
 }
 
 async fn metrics(State(state): State<HttpState>) -> impl IntoResponse {
-    let mut text = metrics_text(&state.view.cluster());
+    let mut text = metrics_text(&state.view.cluster(), state.raft.id());
     state.counts.write_prometheus(&mut text);
     state.counts.log.write_prometheus("vmemkv_router_slow_total", &mut text);
     for (name, kind, value) in state.buffers.figures() {
@@ -85,7 +85,7 @@ async fn metrics(State(state): State<HttpState>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
 }
 
-fn metrics_text(status: &v1::GetClusterStatusResponse) -> String {
+fn metrics_text(status: &v1::GetClusterStatusResponse, router_id: u64) -> String {
     let nodes = status.nodes.unwrap_or_default();
     let mut text = String::new();
     let mut gauge = |name: &str, help: &str, values: &[(&str, u64)]| {
@@ -108,6 +108,11 @@ fn metrics_text(status: &v1::GetClusterStatusResponse) -> String {
         "has_leader",
         "1 if a leader is known.",
         &[("", u64::from(status.leader_router_id != 0))],
+    );
+    gauge(
+        "leads",
+        "1 if this router leads, and reaches a quorum.",
+        &[("", u64::from(status.leader_router_id == router_id))],
     );
     gauge(
         "nodes",

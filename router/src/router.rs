@@ -161,7 +161,6 @@ impl Router {
     /// The same with more than a configuration can say.
     pub async fn prepare_with(config: Config, options: StartOptions) -> Result<Prepared> {
         config.check()?;
-        let beginning = config.read_beginning()?;
         let wire = Wire::of_process(&config.tls)
             .map_err(|error| Error::config("tls", error.to_string()))?
             .with_auth(&config.auth)
@@ -226,7 +225,7 @@ impl Router {
             sides: Vec::new(),
             raft,
         };
-        let started = router.enter(&config, monitor, beginning, http_port, raft_port);
+        let started = router.enter(&config, monitor, http_port, raft_port);
         match started.await {
             Ok(()) => Ok(Prepared { port, router }),
             Err(error) => {
@@ -242,10 +241,16 @@ impl Router {
         &mut self,
         config: &Config,
         monitor: Arc<Monitor>,
-        beginning: Beginning,
         http_port: Port,
         raft_port: Port,
     ) -> Result<()> {
+        let beginning = match config.read_beginning() {
+            Err(error) if self.raft.state().read(|state| state.cluster.cluster_id) != 0 => {
+                tracing::warn!(%error, "the cluster exists already: take this setting out");
+                Beginning::default()
+            }
+            read => read?,
+        };
         self.serve_sides(http_port, raft_port)?;
         let founders = beginning.founders();
         let settled = watch::Sender::new(false);

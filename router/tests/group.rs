@@ -11,7 +11,7 @@ use vmemkv_proto::{ApiError, v1};
 use vmemkv_router::state::{Node, Restored, Shard};
 use vmemkv_router::{Config, Router};
 
-use crate::common::{TestRouter, TestServer, config, connect, http_json};
+use crate::common::{TestRouter, TestServer, config, connect, http, http_json, until};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Shards of a map that is too large for an entry of the log.
@@ -235,5 +235,17 @@ async fn a_group_begins_with_a_map_that_is_too_large_for_its_log() {
     }
     for router in routers {
         router.router.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_a_quorum_is_none_for_alerts() {
+    let mut routers = start_group().await;
+    leader_first(&mut routers).await;
+    assert!(http(&routers[1], "/metrics").await.contains("\nvmemkv_router_leads 0\n"));
+    for leads in [1, 0] {
+        routers.pop().unwrap().router.shutdown().await.unwrap();
+        let line = format!("\nvmemkv_router_leads {leads}\n");
+        until(&line, async || http(&routers[0], "/metrics").await.contains(&line)).await;
     }
 }

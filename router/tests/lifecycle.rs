@@ -167,3 +167,16 @@ async fn calls_of_a_raft_member_that_is_not_one_are_refused() {
     }
     assert_eq!(raft.vote(right).await.unwrap_err().code(), Code::InvalidArgument);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_new_cluster_needs_the_file_that_it_begins_with() {
+    let gone = |config| Config { recovered: Some("no/such/cluster.json".into()), ..config };
+    let dir = tempfile::tempdir().unwrap();
+    // The second start finds a store, but no cluster.
+    for _ in 0..2 {
+        let error = Router::start(gone(config(dir.path()))).await.err().unwrap();
+        assert!(error.to_string().contains("no/such/cluster.json"), "{error}");
+    }
+    let router = TestRouter::start().await.restart_with(gone).await;
+    TestServer::new(1).register(&router).await.unwrap();
+}

@@ -17,7 +17,7 @@ RUNBOOK = ROOT / "docs/operations.md"
 WELL = {
     'up{instance="router"}': "1+0x60",
     'up{instance="server"}': "1+0x60",
-    "vmemkv_router_has_leader": "1+0x60",
+    "vmemkv_router_leads": "1+0x60",
     "vmemkv_router_healthy": "1+0x60",
     'vmemkv_router_nodes{state="up"}': "3+0x60",
     'vmemkv_router_nodes{state="down"}': "0+0x60",
@@ -44,7 +44,7 @@ WELL = {
 }
 # What is different when something is wrong, and should raise this alert only.
 WRONG = {
-    "VmemkvNoLeader": {"vmemkv_router_has_leader": "0+0x60"},
+    "VmemkvNoLeader": {"vmemkv_router_leads": "0+0x60"},
     "VmemkvServerDown": {'vmemkv_router_nodes{state="down"}': "1+0x60"},
     "VmemkvReadOnly": {'vmemkv_engine_state{state="read-only"}': "1+0x60"},
     "VmemkvDiskFull": {'vmemkv_engine_state{state="disk-full"}': "1+0x60"},

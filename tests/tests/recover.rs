@@ -38,6 +38,11 @@ async fn new_routers_go_on_with_what_the_servers_have() -> Result<()> {
     ensure!(refused.contains("nothing has changed"), "{refused}");
     pair.command(&["count"])?;
     pair.router.end()?;
+    // It comes back without its disk, as another cluster, which has no say over the servers' leases.
+    pair.replace_router(&[])?;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    client.get("any key").await.context("a server has stopped serving")?;
+    pair.router.end()?;
     let recover = ["router", "recover", "--servers", &servers, "--out", file];
     let found = pair.command(&recover)?;
     ensure!(found["servers"] == 2 && found["shards"] == 3 && found["lost_ranges"] == 0, "{found}");

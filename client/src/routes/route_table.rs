@@ -210,9 +210,13 @@ impl Follower {
         let Some(shared) = self.table.upgrade() else { return false };
         if update.cluster_id != 0 && update.cluster_id != self.cluster_id {
             if self.cluster_id != 0 {
+                self.version = 0;
+                // A router that has lost its disk: the servers that are known still serve.
+                if update.shards.is_empty() {
+                    return false;
+                }
                 tracing::warn!(old = self.cluster_id, new = update.cluster_id, "another cluster");
                 shared.cache.write().clear();
-                self.version = 0;
             }
             self.cluster_id = update.cluster_id;
         }

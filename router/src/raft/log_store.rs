@@ -2,7 +2,7 @@
 //!
 //! Invariants: every write is durable before it is reported; writes are in the order of the calls
 //! (one caller, each call awaited); the log has no hole: purging moves its start, truncating its
-//! end.
+//! end; nothing is purged that the state in the file does not have.
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -10,24 +10,50 @@ use std::ops::{Bound, RangeBounds};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, LogState, OptionalSend, RaftLogReader};
 use redb::{Durability, ReadableTable as _};
+use tokio::sync::watch;
 
 use super::database::{Database, LOG, META, StoreError, decode, encode, get_meta, keys, put_meta};
 use super::types::{Entry, IoError, LogId, StorageError, TypeConfig, Vote};
+
+/// Entries that go to a member in one call, unless one is larger. The call has one heartbeat's time, and the same
+/// entries are sent again if it takes longer.
+const SENT_BYTES: usize = 64 << 10;
 
 /// The log and the vote; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     db: Database,
+    /// How many entries the state in the file stands for.
+    stored_entries: watch::Receiver<u64>,
 }
 
 impl LogStore {
-    pub(crate) fn new(db: Database) -> Self {
-        Self { db }
+    pub(crate) fn new(db: Database, stored_entries: watch::Receiver<u64>) -> Self {
+        Self { db, stored_entries }
+    }
+
+    /// The first entry of a range, and those behind it that fit into `max_bytes`.
+    async fn entries(&self, range: Indexes, max_bytes: usize) -> Result<Vec<Entry>, StorageError> {
+        let read = self.db.read(move |txn| {
+            let (mut entries, mut bytes) = (Vec::new(), 0);
+            for row in txn.open_table(LOG)?.range(range)? {
+                let (_, row) = row?;
+                bytes += row.value().len();
+                if bytes > max_bytes && !entries.is_empty() {
+                    break;
+                }
+                entries.push(decode("log", row.value())?);
+            }
+            Ok(entries)
+        });
+        read.await.map_err(|error| read_logs(&error))
     }
 }
 
+type Indexes = (Bound<u64>, Bound<u64>);
+
 /// The bounds of a range, to be moved to another thread.
-fn bounds(range: &impl RangeBounds<u64>) -> (Bound<u64>, Bound<u64>) {
+fn bounds(range: &impl RangeBounds<u64>) -> Indexes {
     (range.start_bound().cloned(), range.end_bound().cloned())
 }
 
@@ -44,15 +70,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, StorageError> {
-        let range = bounds(&range);
-        let read = self.db.read(move |txn| {
-            let mut entries = Vec::new();
-            for row in txn.open_table(LOG)?.range(range)? {
-                entries.push(decode("log", row?.1.value())?);
-            }
-            Ok(entries)
-        });
-        read.await.map_err(|error| read_logs(&error))
+        self.entries(bounds(&range), usize::MAX).await
+    }
+
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, StorageError> {
+        self.entries(bounds(&(start..end)), SENT_BYTES).await
     }
 }
 
@@ -140,7 +166,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         write.await.map_err(|error| write_logs(&error))
     }
 
+    /// Openraft asks for this while it still installs the snapshot that takes the entries' place: a crash between
+    /// the two would leave neither.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        if self.stored_entries.wait_for(|stored| *stored > log_id.index).await.is_err() {
+            let why = AnyError::error(
+                "the leader's snapshot could not be stored; the log above says why",
+            );
+            return Err(IoError::write_logs(why).into());
+        }
         let write = self.db.write(Durability::Immediate, move |txn| {
             let known = match txn.open_table(META)?.get(keys::PURGED)? {
                 Some(row) => Some(decode::<LogId>(keys::PURGED, row.value())?),

@@ -125,7 +125,8 @@ impl RaftNode {
         let closing = db.closing();
         let peers = Peers::new(Duration::from_millis(settings.heartbeat_ms), settings.wire.clone());
         let network = Network { router_id: id, state: state.clone(), peers: peers.clone() };
-        let raft = Raft::new(id, Arc::new(config), network, LogStore::new(db), machine)
+        let log = LogStore::new(db, machine.stored_entries());
+        let raft = Raft::new(id, Arc::new(config), network, log, machine)
             .await
             .map_err(|error| Error::Raft(error.to_string()))?;
         let inner = Inner {
@@ -232,6 +233,16 @@ impl RaftNode {
     /// Who leads, as far as this member knows.
     pub(crate) fn leader(&self) -> Option<u64> {
         self.inner.raft.metrics().borrow().current_leader
+    }
+
+    /// The same, but not this member while it reaches no quorum: openraft has it lead on, though nothing can be agreed.
+    pub(crate) fn working_leader(&self) -> Option<u64> {
+        let reaches_quorum = || {
+            let voters = self.members().into_iter().filter(|member| member.voter);
+            let (reached, silent): (Vec<_>, Vec<_>) = voters.partition(|voter| voter.reachable);
+            reached.len() > silent.len()
+        };
+        self.leader().filter(|leader| *leader != self.id() || reaches_quorum())
     }
 
     /// Whether this member believes that it leads.

@@ -8,8 +8,9 @@
 use std::collections::BTreeSet;
 
 use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, OptionalSend};
+use openraft::{AnyError, EntryPayload, LogIdOptionExt as _, OptionalSend};
 use redb::{Durability, WriteTransaction};
+use tokio::sync::watch;
 use vmemkv_failpoint::reach;
 
 use super::database::{
@@ -28,6 +29,7 @@ pub(crate) struct StateMachine {
     snapshots: SnapshotStore,
     state: LocalState,
     applied: Applied,
+    stored_entries: watch::Sender<u64>,
 }
 
 /// The rows that a batch has changed; `None`: the row is gone.
@@ -47,7 +49,13 @@ impl StateMachine {
     pub(crate) fn open(db: Database) -> Result<Self, StoreError> {
         let (state, applied) = load(&db.begin_read()?)?;
         let snapshots = SnapshotStore::new(db.clone());
-        Ok(Self { db, snapshots, state: LocalState::new(state), applied })
+        let stored_entries = watch::Sender::new(applied.last.next_index());
+        Ok(Self { db, snapshots, state: LocalState::new(state), applied, stored_entries })
+    }
+
+    /// How many entries of the log the state in the file stands for; closed when the machine has failed.
+    pub(super) fn stored_entries(&self) -> watch::Receiver<u64> {
+        self.stored_entries.subscribe()
     }
 
     /// The state that this member has applied.
@@ -166,6 +174,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             dirty.write(txn)
         });
         write.await.map_err(|error| failed(&error))?;
+        self.stored_entries.send_replace(self.applied.last.next_index());
         Ok(outcomes)
     }
 
@@ -183,6 +192,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: Box<Vec<u8>>,
     ) -> Result<(), StorageError> {
         let failed = |error: &StoreError| {
+            tracing::error!(%error, "cannot store the leader's snapshot");
             IoError::write_snapshot(Some(meta.signature()), AnyError::new(error))
         };
         let state = from_bytes(&snapshot).map_err(|error| failed(&error))?;
@@ -192,6 +202,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         put.await.map_err(|error| failed(&error))?;
         self.applied = applied;
         self.state.replace(state);
+        self.stored_entries.send_replace(self.applied.last.next_index());
         Ok(())
     }
 

@@ -1,13 +1,22 @@
 //! The stores against openraft's own suite, and what a data directory may be.
 
-use openraft::testing::{StoreBuilder, Suite};
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _, RaftStateMachine as _};
+use openraft::testing::{StoreBuilder, Suite, log_id};
+use openraft::{EntryPayload, RaftLogReader as _};
 use tempfile::TempDir;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::database::{Database, FORMAT_VERSION, META, keys};
 use super::log_store::LogStore;
 use super::state_machine::StateMachine;
-use super::types::{IoError, StorageError, TypeConfig};
+use super::types::{Entry, IoError, SnapshotMeta, StorageError, TypeConfig};
 use crate::error::Error;
+use crate::state::{Action, Command};
 
 struct Builder;
 
@@ -19,7 +28,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
         let dir = tempfile::tempdir().map_err(|error| failed(&error))?;
         let db = Database::open(&dir.path().join("data"), 1).map_err(|error| failed(&error))?;
         let machine = StateMachine::open(db.clone()).map_err(|error| failed(&error))?;
-        Ok((dir, LogStore::new(db), machine))
+        // The suite purges what it has never applied.
+        Ok((dir, LogStore::new(db, watch::channel(u64::MAX).1), machine))
     }
 }
 
@@ -30,6 +40,45 @@ fn the_stores_pass_the_suite_of_openraft() {
 
 fn open(dir: &TempDir) -> Result<Database, Error> {
     Database::open(dir.path(), 7)
+}
+
+fn stores(dir: &TempDir) -> (LogStore, StateMachine) {
+    let db = open(dir).unwrap();
+    let machine = StateMachine::open(db.clone()).unwrap();
+    (LogStore::new(db, machine.stored_entries()), machine)
+}
+
+#[tokio::test]
+async fn the_log_gives_way_to_a_snapshot_only_once_that_is_stored() {
+    for (snapshot, is_good) in [(&b""[..], true), (b"not a snapshot", false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, mut machine) = stores(&dir);
+        let (mut purger, last) = (log.clone(), log_id(1, 1, 20));
+        let mut purge = pin!(purger.purge(last));
+        timeout(Duration::from_millis(200), &mut purge).await.unwrap_err();
+        let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
+        let installed = machine.install_snapshot(&meta, Box::new(snapshot.to_vec())).await;
+        drop(machine);
+        assert_eq!((installed.is_ok(), purge.await.is_ok()), (is_good, is_good));
+        assert_eq!(log.get_log_state().await.unwrap().last_log_id, is_good.then_some(last));
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_lags_is_sent_few_large_entries_at_a_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, _machine) = stores(&dir);
+    // Twice as large in the log, where keys are in hex.
+    let entries = [100, 12, 12, 12].into_iter().zip(0..).map(|(key_kib, index)| {
+        let boundaries = vec![Bytes::from(vec![7; key_kib << 10])];
+        let action = Action::CreateCluster { cluster_id: 7, lease_ms: 1, boundaries };
+        let command = Command { client: 1, serial: index, ack_below: 0, action };
+        Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Normal(command) }
+    });
+    log.blocking_append(entries.collect::<Vec<_>>()).await.unwrap();
+    assert_eq!(log.limited_get_log_entries(0, 4).await.unwrap().len(), 1);
+    assert_eq!(log.limited_get_log_entries(1, 4).await.unwrap().len(), 2);
+    assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 4);
 }
 
 #[test]

@@ -203,7 +203,7 @@ impl StatusView {
 
     /// All at a glance, without the counts per method.
     pub(crate) fn cluster(&self) -> v1::GetClusterStatusResponse {
-        let leader = self.raft.leader();
+        let leader = self.raft.working_leader();
         let mut response = self.state.read(|state| {
             let mut nodes = v1::NodeCounts::default();
             for node in state.nodes.iter() {
@@ -249,7 +249,7 @@ impl StatusView {
         if let Some(error) = self.raft.fatal() {
             problems.push(Problem::router_failed(&error));
         }
-        let has_leader = self.knows_leader();
+        let has_leader = self.raft.working_leader().is_some();
         match self.raft.waits_for() {
             Some(reason) => problems.push(Problem::no_group(&reason)),
             None if !has_leader => problems.push(Problem::no_leader()),
