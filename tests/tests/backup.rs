@@ -3,6 +3,7 @@
 //! Invariants under test: a copy has all that was acknowledged before it began, and nothing that never was; one
 //! that was interrupted leaves the one before; a cluster of another size is filled from it.
 
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -282,4 +283,28 @@ async fn the_last_copy_of_lost_keys_is_not_replaced() -> Result<()> {
     pair.command(&create)?;
     server.end()?;
     refuses(&["engine", "backup", &path("new-drive"), &of_node], "has the backup of node")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_that_was_damaged_on_its_server_keeps_no_other_from_being_restored() -> Result<()> {
+    let _turn = turn();
+    let (old, new) = (vmemkv_tests::folder()?, vmemkv_tests::folder()?);
+    let pair = Pair::start(VMEMKV, old.path(), &[], [&[], &[]])?;
+    for key in ["first", "rotten", "third"] {
+        pair.command(&["put", key, &key.repeat(20)])?;
+    }
+    pair.command(&["node", "checkpoint", &pair.nodes[0].to_string()])?;
+    let path = old.path().join("server-0/t2/0.t2");
+    let at = std::fs::read(&path)?.windows(18).position(|bytes| bytes == b"rottenrottenrotten");
+    let file = std::fs::File::options().write(true).open(path)?;
+    file.write_all_at(b"?", at.context("no value")? as u64 + 30)?;
+    let backup = old.path().join("backup");
+    let backup = backup.to_str().context("a path")?;
+    pair.command(&["backup", "create", backup])?;
+
+    let pair = Pair::start(VMEMKV, new.path(), &[], [&[], &[]])?;
+    let said = pair.command(&["backup", "restore", backup]).unwrap_err().to_string();
+    ensure!(said.contains("rotten") && said.contains("the other 2 are restored"), "{said}");
+    ensure!(pair.command(&["checksum"])?["count"] == 2);
+    Ok(())
 }

@@ -4,7 +4,8 @@
 //! the API: so the new cluster may have any size.
 //!
 //! Invariants: a cluster that has a key is left alone; the command succeeds if the cluster holds exactly the
-//! keys and values of the backup, by their checksum; what expires has as long to live as it had.
+//! keys and values of the backup, by their checksum; what expires has as long to live as it had; a value that was
+//! damaged on its server is named, and keeps no other from being restored.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use vmemkv_client::{Client, Operation};
-use vmemkv_engine::KeyRange;
+use vmemkv_engine::{ErrorKind, KeyRange};
 
 use super::backup::node_folder;
 use super::backup_map::{BackupMap, ShardCopy};
@@ -22,6 +23,7 @@ use super::backup_sum::{BackupSum, Seen};
 use super::engine_backup::{open_closed, open_folder};
 use crate::context::{Context, client_failure};
 use crate::failure::{Failure, Result};
+use crate::output::{Output, count_text};
 use crate::transfer::{Progress, now_ms, put_options};
 
 /// Entries that are read ahead.
@@ -52,7 +54,7 @@ pub(super) async fn run(args: &RestoreArgs, context: &Context) -> Result {
         return Err(Failure::failed("the cluster has keys: a backup is restored to an empty one"));
     }
     let mut progress = Progress::of_entries("restore", context.output);
-    let mut sum = BackupSum::default();
+    let (mut sum, mut damaged) = (BackupSum::default(), 0);
     for node in &map.nodes {
         let shards = map.shards.iter().filter(|shard| shard.node_id == node.node_id);
         let ranges: Option<Vec<KeyRange>> = shards.map(ShardCopy::range).collect();
@@ -68,9 +70,9 @@ pub(super) async fn run(args: &RestoreArgs, context: &Context) -> Result {
         unpacked.map_err(|error| Failure::failed(error.message()))?;
         // A server that is away for a while ends nothing.
         let patient = context.patient(&client);
-        let written = write(&patient, &work, ranges, &mut sum, &mut progress).await;
+        let written = write(&patient, &work, ranges, &mut sum, &mut progress, context.output).await;
         remove(&work)?;
-        written.map_err(|failure| {
+        damaged += written.map_err(|failure| {
             failure.with_hint("begin again with an empty cluster: this one has a part of the keys")
         })?;
     }
@@ -85,6 +87,14 @@ pub(super) async fn run(args: &RestoreArgs, context: &Context) -> Result {
             found.count, found.checksum, sum.count, sum.checksum
         );
         return Err(Failure::failed(message).with_hint("has somebody else written to it?"));
+    }
+    if damaged > 0 {
+        let message = format!(
+            "left out {} that a server had damaged; the other {} are restored",
+            count_text(damaged, "value"),
+            sum.count
+        );
+        return Err(Failure::failed(message).with_hint("write the keys that are named above again"));
     }
     let checksum = format!("{:016x}", sum.checksum);
     context.output.either(
@@ -113,17 +123,18 @@ fn remove(work: &Path) -> Result {
     }
 }
 
-/// Writes these ranges of a closed data directory to the cluster.
+/// Writes these ranges of a closed data directory to the cluster; how many values were damaged.
 async fn write(
     client: &Client,
     dir: &Path,
     ranges: Vec<KeyRange>,
     sum: &mut BackupSum,
     progress: &mut Progress,
-) -> Result {
+    output: Output,
+) -> Result<u64> {
     let (to, operations) = mpsc::channel(READ_AHEAD);
     let dir = dir.to_owned();
-    let reader = tokio::task::spawn_blocking(move || read(&dir, &ranges, &to));
+    let reader = tokio::task::spawn_blocking(move || read(&dir, &ranges, &to, output));
     let mut results = client.batch_put_stream(ReceiverStream::new(operations));
     let (mut entries, mut failed) = (0, None);
     while let Some(result) = results.next().await {
@@ -148,23 +159,40 @@ async fn write(
     if let Some(failure) = failed {
         return Err(failure);
     }
-    sum.unite(read?);
-    Ok(())
+    let (read, damaged) = read?;
+    sum.unite(read);
+    Ok(damaged)
 }
 
-/// Hands on every entry of these ranges; their sum.
-fn read(dir: &Path, ranges: &[KeyRange], to: &mpsc::Sender<Operation>) -> Result<BackupSum> {
+/// Hands on every entry of these ranges; their sum, and how many were damaged.
+fn read(
+    dir: &Path,
+    ranges: &[KeyRange],
+    to: &mpsc::Sender<Operation>,
+    output: Output,
+) -> Result<(BackupSum, u64)> {
     let engine = open_closed(dir)?;
-    let mut sum = BackupSum::default();
+    let (mut sum, mut damaged) = (BackupSum::default(), 0);
+    let is_wanted = |key: &[u8]| ranges.iter().any(|range| range.contains(key));
     for shard in engine.shards() {
         let mut from = shard.range.start.clone();
-        loop {
+        while shard.range.contains(&from) {
             // As a move reads it: with the times at which values expire.
             let chunk = engine.copy_chunk(shard.id, shard.epoch, &from, PIECE_BYTES);
+            if let Err(error) = &chunk
+                && let (ErrorKind::Corrupt, Some(key)) = (error.kind(), error.key())
+            {
+                if is_wanted(key) {
+                    output.note(format!("damaged, left out: {}", key.escape_ascii()));
+                    damaged += 1;
+                }
+                from = [key, &[0]].concat();
+                continue;
+            }
             let chunk = chunk.map_err(|error| Failure::failed(error.message()))?;
             let expiries = chunk.expiries.iter().copied().chain(std::iter::repeat(0));
             for ((key, value), expiry_ms) in chunk.entries.into_iter().zip(expiries) {
-                if !ranges.iter().any(|range| range.contains(&key)) {
+                if !is_wanted(&key) {
                     continue;
                 }
                 let Some(options) = put_options(expiry_ms, now_ms()) else { continue };
@@ -172,7 +200,7 @@ fn read(dir: &Path, ranges: &[KeyRange], to: &mpsc::Sender<Operation>) -> Result
                 let put = Operation::put_with(key, value, &options.if_absent());
                 if to.blocking_send(put).is_err() {
                     // The writer has failed, and says why.
-                    return Ok(sum);
+                    return Ok((sum, damaged));
                 }
             }
             if chunk.done {
@@ -181,5 +209,5 @@ fn read(dir: &Path, ranges: &[KeyRange], to: &mpsc::Sender<Operation>) -> Result
             from = chunk.covered_to;
         }
     }
-    Ok(sum)
+    Ok((sum, damaged))
 }
