@@ -195,7 +195,9 @@ impl BackupFolder {
             at += piece.len() as u64;
         }
         if hasher.digest() != run.sum {
-            return Err(damaged("the file is damaged: wrong checksum"));
+            return Err(damaged(
+                "the file is damaged (wrong checksum), and so are later backups until it is removed",
+            ));
         }
         Ok(())
     }

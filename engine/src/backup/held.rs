@@ -54,6 +54,8 @@ impl<'a> Held<'a> {
         // So that there is little log to copy.
         core.checkpoint()?;
         let _committed = core.checkpointing.lock();
+        // Another checkpoint may have come between and failed: a crash could take its manifest back.
+        core.check_writable()?;
         let manifest = load_manifest(&*core.disk)?;
         let files = manifest.shards.iter().flat_map(ManifestShard::file_paths);
         core.backups.index_files.lock().extend(files);

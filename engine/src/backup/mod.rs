@@ -59,7 +59,7 @@ impl Engine {
     ///
     /// # Errors
     /// `Unavailable` while another backup runs, `DiskFull` when the disk fills up meanwhile,
-    /// `ReadOnly` when no checkpoint can be made, and what `take` answers.
+    /// `ReadOnly` when no checkpoint can be made, `Corrupt` for a damaged index file, and what `take` answers.
     pub fn backup(
         &self,
         options: &BackupOptions,

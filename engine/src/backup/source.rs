@@ -9,15 +9,16 @@
 //! base as long as every manifest names it.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use super::held::{Held, Position};
 use super::state::{BackupShard, BackupState, STATE};
 use super::{BackupOptions, BackupPart};
-use crate::checkpoint::manifest::{MANIFEST, Manifest, index_path};
+use crate::checkpoint::manifest::{MANIFEST, Manifest, ManifestShard, index_path};
 use crate::core::Core;
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::{self, IDENTITY, read_whole};
-use crate::index::{RevisionCounter, Shard};
+use crate::index::{RevisionCounter, Shard, decode};
 use crate::jobs::ReadLimit;
 use crate::jobs::pace::{POLITE, Pace};
 use crate::types::Lsn;
@@ -145,6 +146,7 @@ impl Core {
         older: &BackupState,
         out: &mut Out<'_, '_>,
     ) -> Result<()> {
+        let mut outcome = Ok(());
         for shard in &manifest.shards {
             for index_file in &shard.files {
                 let path = index_path(shard.instance, index_file.attempt);
@@ -153,14 +155,44 @@ impl Core {
                     out.kept(&name, bytes, bytes)?;
                     continue;
                 }
-                let wrong = |error| Error::io("read", self.disk.root().join(&path), &error);
-                let file = self.disk.open(&path).map_err(wrong)?;
-                out.run(&name, 0..bytes, bytes, &mut |offset, buffer| {
-                    file.read_once(offset, buffer).map_err(wrong)
-                })?;
+                match self.read_index(&path, bytes) {
+                    Ok(content) if outcome.is_ok() => out.whole(&name, &content)?,
+                    // Goes on, so that one more backup does for all that is damaged.
+                    Ok(_) => {}
+                    Err(damage) => outcome = Err(self.heal_index(shard, &damage)),
+                }
             }
         }
-        Ok(())
+        outcome
+    }
+
+    /// An index file, checked. Only an open reads it otherwise: a copy that does not open would take the place of one
+    /// that does.
+    fn read_index(&self, path: &Path, bytes: u64) -> Result<Vec<u8>> {
+        let wrong = |error| Error::io("read", self.disk.root().join(path), &error);
+        let file = self.disk.open(path).map_err(wrong)?;
+        let mut content = vec![0; bytes as usize];
+        for (piece, number) in content.chunks_mut(PIECE_BYTES as usize).zip(0..) {
+            file.read_once(number * PIECE_BYTES, piece).map_err(wrong)?;
+        }
+        decode(&file.path(), &content)?;
+        Ok(content)
+    }
+
+    /// Has the next checkpoint write a shard's index anew, from memory; what to tell of the `damage`.
+    fn heal_index(&self, shard: &ManifestShard, damage: &Error) -> Error {
+        let mut committed = self.checkpointing.lock();
+        if let Some(chain) = committed.files.get_mut(&shard.instance)
+            && let Some(shard) = self.store.table.load().get(shard.id)
+        {
+            chain.rewrite = true;
+            shard.mark_dirty();
+        }
+        let what = format!(
+            "{}; back up again, which writes it anew, and check the drive",
+            damage.message()
+        );
+        Error::new(damage.kind(), what)
     }
 
     /// Copies of each value segment what never changes, and behind it what the log refers to.

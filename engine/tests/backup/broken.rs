@@ -143,3 +143,24 @@ fn a_folder_with_other_things_is_left_alone() {
     assert!(error.message().contains("thesis.txt"), "{error}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }
+
+#[test]
+fn a_damaged_index_file_is_not_copied_but_written_anew() {
+    let (dir, options) = (fast_dir(), small());
+    let data = dir.path().join("data");
+    let engine = Engine::open(&data, options.clone()).unwrap();
+    let mut folder = BackupFolder::open(dir.path().join("backup")).unwrap();
+    let old = fill(&engine, 0);
+    copy(&engine, &mut folder).unwrap();
+    let new = fill(&engine, 1);
+    engine.checkpoint().unwrap();
+    for path in std::fs::read_dir(data.join("t1")).unwrap().map(|file| file.unwrap().path()) {
+        let mut bytes = std::fs::read(&path).unwrap();
+        bytes[200] ^= 1;
+        std::fs::write(&path, bytes).unwrap();
+    }
+    assert_eq!(copy(&engine, &mut folder).unwrap_err().kind(), ErrorKind::Corrupt);
+    holds(&folder, &options, &old, "the copy before");
+    copy(&engine, &mut folder).unwrap();
+    holds(&folder, &options, &new, "the next copy");
+}
