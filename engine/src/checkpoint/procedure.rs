@@ -3,8 +3,8 @@
 //!
 //! 1. Note the value segments that are empty; `checkpoint_lsn :=` the reserved end of the log. In
 //!    this order: what the log from there on refers to lies in none of them.
-//! 2. Freeze every dirty shard, pass the stripes; copy the results of requests; `freeze_lsn :=` the
-//!    reserved end; take the list of shards and the outcomes of operations. The table lock is held from 1 to here.
+//! 2. Freeze every dirty shard, pass the stripes; copy the results of requests and the list of shards;
+//!    `freeze_lsn :=` the reserved end; take the outcomes of operations. The table lock is held from 1 to here.
 //! 3. Base lengths := tail, rounded up to a page; pass the stripes; show them to readers.
 //! 4. Wait until `freeze_lsn` is durable. Readers take what 5 files for durable.
 //! 5. Merge each frozen shard, write a T1 file, of what changed in it or of all, and let the shard go
@@ -128,8 +128,9 @@ impl Core {
         // Behind the pass: it has the results of all records before `checkpoint_lsn`. Before
         // `freeze_lsn`: it has none of a record that may get lost.
         let (results, _) = self.store.results.encode();
-        let freeze_lsn = self.wal.appended_lsn();
+        // Nor a revision of such a record, behind which a move would go on.
         let mut shards: Vec<_> = table.shards().iter().map(|shard| describe(shard)).collect();
+        let freeze_lsn = self.wal.appended_lsn();
         let (next_instance, next_shard) = (state.next_instance, state.next_shard);
         let operations = state.operations.list();
         drop((state, table));
@@ -218,6 +219,7 @@ impl Core {
             return Err(error);
         }
         // 8.
+        self.store.value_log.commit_base(&mark);
         committed.births = births;
         let unnamed = committed.replace(chains, instances.into_iter());
         let (index_bytes, whole_index_bytes) = committed.index_bytes();

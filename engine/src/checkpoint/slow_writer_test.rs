@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::api::Condition;
 use crate::core::Core;
+use crate::index::RevisionCounter;
 use crate::io::testing::{CrashDisk, PowerCut};
 use crate::options::Options;
 use crate::recovery::{self, load_manifest};
@@ -15,7 +16,7 @@ use crate::store::Planned;
 use crate::sync::WordIndex;
 use crate::types::{Lsn, Value};
 use crate::value_log::ValueLog;
-use crate::wal::Op;
+use crate::wal::{Body, Op, Record, RequestId};
 
 struct Bench {
     dir: tempfile::TempDir,
@@ -189,4 +190,29 @@ fn a_reorganize_has_what_was_written_while_it_froze() {
             drop(dir);
         }
     }
+}
+
+/// A move goes on behind the revision that its target has after a crash: one whose record was lost would be skipped.
+#[test]
+fn a_manifest_has_no_revision_that_the_log_may_lose() {
+    let Bench { core, disk, dir } = bench();
+    put(&core, b"k", b"v");
+    let shard = Arc::clone(&core.store.table.load().shards()[0]);
+    let record = Record { body: Body::Filler, request: RequestId::default() };
+    let permit = core.wal.acquire(record.encoded_len()).unwrap();
+    let (revision, lsn) = std::thread::scope(|scope| {
+        RevisionCounter::lock_all(&[&shard.revision], |mut counter| {
+            scope.spawn(|| core.checkpoint().unwrap());
+            while shard.load().frozen.is_none() {
+                std::thread::yield_now();
+            }
+            // Enough for the checkpoint to come to the counter.
+            std::thread::sleep(Duration::from_millis(100));
+            (counter.take(0, 1), core.wal.reserve(permit).publish(&record))
+        })
+    });
+    let manifest = load_manifest(&*disk).unwrap();
+    assert_eq!(manifest.shards[0].revision, revision);
+    assert!(manifest.freeze_lsn >= lsn, "the checkpoint has not waited for its record");
+    drop(dir);
 }

@@ -2,7 +2,7 @@
 //!
 //! The caller's order: [`begin_base`](ValueLog::begin_base); pass every stripe;
 //! [`publish_base`](ValueLog::publish_base); [`sync_base`](ValueLog::sync_base); the manifest with
-//! [`bases`](ValueLog::bases). One checkpoint at a time.
+//! [`bases`](ValueLog::bases); [`commit_base`](ValueLog::commit_base). One checkpoint at a time.
 //!
 //! Invariants: a length in a manifest is synced before; a sync begins at what was synced last, not
 //! at the last base, so that a checkpoint that failed leaves no gap; after a failed sync none
@@ -125,6 +125,15 @@ impl ValueLog {
                 .map_err(|error| Error::sync(self.disk.root().join(FOLDER), &error))?;
         }
         Ok(())
+    }
+
+    /// The manifest with these lengths is durable.
+    pub(crate) fn commit_base(&self, mark: &BaseMark) {
+        for base in &mark.bases {
+            if let Some(segment) = self.segment(base.segment) {
+                segment.committed.fetch_max(base.base_bytes, Ordering::Release);
+            }
+        }
     }
 
     /// What the manifest says of the value log. Synced by [`sync_base`](Self::sync_base).

@@ -49,6 +49,8 @@ mod reclaim;
 mod record;
 #[cfg(test)]
 mod record_test;
+#[cfg(test)]
+mod replay_test;
 mod residency;
 mod run;
 mod scan_reader;

@@ -24,7 +24,7 @@ use super::blank::Advance;
 use super::location::Location;
 use super::placement::{LARGE_RECORD_BYTES, PAGE};
 use super::record::{HEADER, Record, allocated_len, check_record, crc_of_record, encode_header};
-use super::segment::{FOLDER, Segment, check_file, is_ours, path_of};
+use super::segment::{self, FOLDER, Segment, check_file, is_ours, path_of};
 use super::tail::{Allocation, Purpose};
 use super::write_buffer::WriteBuffer;
 use crate::error::{Error, ErrorKind, Result};
@@ -351,7 +351,7 @@ impl ValueLog {
     /// Where in its segment a record is; `None` where none can be.
     fn range_of(&self, location: Location) -> Option<Range<u64>> {
         let (start, len) = (location.offset() % self.segment_bytes, location.allocated());
-        let first = u64::from(super::segment::FIRST_RECORD);
+        let first = u64::from(segment::FIRST_RECORD);
         let fits = start >= first && len > HEADER as u64 && start + len <= self.segment_bytes;
         fits.then_some(start..start + len)
     }
@@ -382,11 +382,11 @@ impl ValueLog {
     /// anything is allocated.
     pub(crate) fn adopt(&self, adopted: &Adopted) -> Result<()> {
         for (&number, &end) in &adopted.ends {
+            let end = end.next_multiple_of(PAGE).min(self.segment_bytes) as u32;
             if self.segment(number).is_none() {
-                self.adopt_file(number)?;
+                self.adopt_file(number, end)?;
             }
             let Some(segment) = self.segment(number) else { continue };
-            let end = end.next_multiple_of(PAGE).min(self.segment_bytes) as u32;
             if end > segment.base.load(Ordering::Relaxed) {
                 segment.raise(end);
             }
@@ -421,8 +421,8 @@ impl ValueLog {
             .map_err(|error| Error::sync(self.disk.root().join(FOLDER), &error))
     }
 
-    /// Opens a segment that the log names and the manifest does not.
-    fn adopt_file(&self, number: u32) -> Result<()> {
+    /// Opens a segment that the log refers to up to `end`, and the manifest does not name.
+    fn adopt_file(&self, number: u32, end: u32) -> Result<()> {
         let path = path_of(number);
         let full_path = self.disk.root().join(&path);
         let file = self.disk.open(&path).map_err(|error| match error.kind() {
@@ -432,6 +432,9 @@ impl ValueLog {
             _ => Error::io("open", &full_path, &error),
         })?;
         check_file(&*file, number, self.segment_bytes)?;
+        // Its first sync may have failed: then the header only looks clean.
+        file.write_at(0, &segment::encode_header(number, self.segment_bytes))
+            .map_err(|error| Error::io("write again", &full_path, &error))?;
         let has_blocks = self.has_blocks(&*file)?;
         self.mapping
             .map(u64::from(number) * self.segment_bytes, self.segment_bytes, &*file)
@@ -443,7 +446,7 @@ impl ValueLog {
         tail.files.retain(|file| *file != number);
         tail.mapped.push(number);
         if has_blocks {
-            tail.records.add_room(number, self.segment_bytes);
+            tail.records.add_room(number, self.segment_bytes - u64::from(end));
         }
         Ok(())
     }

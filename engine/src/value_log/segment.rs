@@ -116,6 +116,9 @@ pub(super) struct Segment {
     pub(super) tail: AtomicU32,
     /// Durable up to here. Only the checkpoint uses it.
     pub(super) synced: AtomicU32,
+    /// The base that no replay has to write again. Release behind the store of `base`, Acquire in whoever gives the
+    /// segment to another lane.
+    pub(super) committed: AtomicU32,
     /// Allocated bytes that the index points to, or soon will.
     live: AtomicU64,
     /// Allocations that are neither written nor abandoned.
@@ -148,6 +151,7 @@ impl Segment {
             floor: base.into(),
             tail: base.max(FIRST_RECORD).into(),
             synced: base.into(),
+            committed: base.into(),
             live: 0.into(),
             pending: 0.into(),
             once: false.into(),
@@ -167,6 +171,7 @@ impl Segment {
         self.floor.store(0, Ordering::Relaxed);
         self.tail.store(FIRST_RECORD, Ordering::Relaxed);
         self.synced.store(0, Ordering::Relaxed);
+        self.committed.store(0, Ordering::Release);
         self.live.store(0, Ordering::Relaxed);
         self.once.store(false, Ordering::Relaxed);
         self.free.store(false, Ordering::Relaxed);
@@ -184,6 +189,7 @@ impl Segment {
         self.synced.store(end, Ordering::Relaxed);
         // Release: readers find the records by locations that are published behind this.
         self.base.store(end, Ordering::Release);
+        self.committed.store(end, Ordering::Release);
     }
 
     /// The offset of a location in this segment.

@@ -49,15 +49,19 @@ pub(super) struct Lane {
     open: Option<u32>,
     /// That segment, opened for records that are written once.
     file: Option<Arc<dyn File>>,
-    /// Partly filled ones, tried before a new one is taken.
-    with_room: Vec<u32>,
+    /// Partly filled ones, tried before a new one is taken, each with the bytes that it had left.
+    pub(super) with_room: Vec<(u32, u64)>,
 }
 
 impl Lane {
-    /// Notes that `segment` has `room` bytes left.
+    /// Notes that `segment` has `room` bytes left. Of too many, those with the least are forgotten.
     pub(super) fn add_room(&mut self, segment: u32, room: u64) {
         if room >= PAGE && self.with_room.len() < MOST_WITH_ROOM {
-            self.with_room.push(segment);
+            self.with_room.push((segment, room));
+        } else if let Some(least) = self.with_room.iter_mut().min_by_key(|(_, room)| *room)
+            && least.1 < room
+        {
+            *least = (segment, room);
         }
     }
 }
@@ -108,8 +112,8 @@ impl Tail {
 
     /// Nothing is allocated in these segments any more.
     pub(super) fn close(&mut self, segments: &[u32]) {
-        self.records.with_room.retain(|number| !segments.contains(number));
-        self.once.with_room.retain(|number| !segments.contains(number));
+        self.records.with_room.retain(|(number, _)| !segments.contains(number));
+        self.once.with_room.retain(|(number, _)| !segments.contains(number));
         if self.copy.is_some_and(|number| segments.contains(&number)) {
             self.copy = None;
         }
@@ -210,16 +214,19 @@ impl ValueLog {
         let fits = |number: &u32| {
             room(*number).is_some_and(|(_, tail)| place(tail, len, self.segment_bytes).is_some())
         };
-        // What has only base below its tail may change its lane: so is all that an open has found. Not
-        // the floor: until it is base, too, somebody may be changing a record in place.
+        // What has only base below its tail may change its lane: so is all that an open has found. Only
+        // a committed one: a replay writes nothing below a reference, and would need that room once more.
         let may_change = |number: &u32| {
             self.segment(*number).is_some_and(|segment| {
-                let (base, tail) = (&segment.base, &segment.tail);
+                let (base, tail) = (&segment.committed, &segment.tail);
                 tail.load(Ordering::Relaxed) <= base.load(Ordering::Acquire).max(FIRST_RECORD)
             })
         };
-        let take = |with_room: &mut Vec<u32>, fits: &dyn Fn(&u32) -> bool| {
-            with_room.iter().position(fits).map(|i| with_room.swap_remove(i))
+        let take = |with_room: &mut Vec<(u32, u64)>, fits: &dyn Fn(&u32) -> bool| {
+            with_room
+                .iter()
+                .position(|(number, _)| fits(number))
+                .map(|i| with_room.swap_remove(i).0)
         };
         let found = take(&mut tail.lane(purpose).with_room, &fits).or_else(|| match purpose {
             Purpose::Once => take(&mut tail.records.with_room, &|n| fits(n) && may_change(n)),

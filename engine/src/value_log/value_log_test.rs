@@ -71,6 +71,7 @@ pub(super) fn make_base(log: &ValueLog, empty: &[u32]) -> Vec<SegmentBase> {
     let mark = log.begin_base(empty);
     log.publish_base(&mark).unwrap();
     log.sync_base(&mark, &|_| ()).unwrap();
+    log.commit_base(&mark);
     ValueLog::bases(&mark)
 }
 
