@@ -267,8 +267,8 @@ impl Engine {
         self.core.delete_range(range, max_keys)
     }
 
-    /// The next part of a scan; keys that no shard of this engine holds are passed over. May wait
-    /// for disk and log.
+    /// The next part of a scan; keys that no shard of this engine holds are passed over, unless
+    /// [`Options::refuse_gaps`]. May wait for disk and log.
     pub fn scan(&self, options: &ScanOptions) -> Result<ScanChunk> {
         self.core.scan(options)
     }

@@ -112,7 +112,7 @@ impl Engine {
     }
 
     /// [`delete_range`](Self::delete_range), once, of at most 1,024 keys: go on with another id. See
-    /// [`put_once`](Self::put_once).
+    /// [`put_once`](Self::put_once). `InvalidArgument` if the range's end is more than a byte longer than a key may be.
     pub fn delete_range_once(
         &self,
         range: &KeyRange,

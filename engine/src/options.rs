@@ -128,6 +128,9 @@ pub struct Options {
     pub compression: Compression,
     /// Who makes shards.
     pub sharding: Sharding,
+    /// Scans, checksums and range deletes answer `NotServed` for keys that no shard here serves, instead of passing
+    /// over them: where shards move, they are somewhere else, and not none.
+    pub refuse_gaps: bool,
     /// A shard that holds more bytes of live records is due for a split. Alone, the engine splits
     /// it; managed, it names it in [`split_candidates`](crate::Engine::split_candidates).
     pub shard_max_bytes: u64,
@@ -192,6 +195,7 @@ impl Default for Options {
             durability: Durability::Sync,
             compression: Compression::None,
             sharding: Sharding::default(),
+            refuse_gaps: false,
             // Small enough that a merge of one touches little and many checkpoints skip most of
             // them; large enough that a terabyte of values needs no more than some ten thousand.
             shard_max_bytes: 64 << 20,
@@ -284,11 +288,11 @@ impl Options {
             return wrong("job_threads must be at least 1".into());
         }
         if let Sharding::Alone { boundaries } = &self.sharding {
-            let empty = boundaries.iter().any(Vec::is_empty);
-            if empty || boundaries.windows(2).any(|pair| pair[0] >= pair[1]) {
-                return wrong(
-                    "sharding boundaries must be non-empty and strictly ascending".into(),
-                );
+            let are_keys = boundaries.iter().all(|key| (1..=MAX_KEY_BYTES).contains(&key.len()));
+            if !are_keys || boundaries.windows(2).any(|pair| pair[0] >= pair[1]) {
+                return wrong(format!(
+                    "sharding boundaries must have 1 to {MAX_KEY_BYTES} bytes and be strictly ascending"
+                ));
             }
         }
         Ok(())

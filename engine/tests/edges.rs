@@ -347,3 +347,11 @@ fn a_stop_at_the_last_key_that_a_range_has_room_for_is_its_end() {
     assert_eq!((deleted.deleted, deleted.done), (2, true));
     assert_eq!(deleted.covered_to, b"b\0");
 }
+
+#[test]
+fn a_boundary_is_no_longer_than_a_key() {
+    for (bytes, is_valid) in [(0, false), (4096, true), (4097, false)] {
+        let sharding = Sharding::Alone { boundaries: vec![vec![b'm'; bytes]] };
+        assert_eq!(Options { sharding, ..Options::default() }.validate().is_ok(), is_valid);
+    }
+}

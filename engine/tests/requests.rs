@@ -10,11 +10,11 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use vmemkv_engine::io::testing::{CrashDisk, PowerCut};
 use vmemkv_engine::{
-    Condition, ConditionalWrite, Engine, ErrorKind, KeyRange, MergeShards, Operation, Options,
-    RequestId, ShardId, SplitShard,
+    Condition, ConditionalWrite, Engine, ErrorKind, KeyRange, MAX_KEY_BYTES, MergeShards,
+    Operation, Options, RequestId, ShardId, SplitShard,
 };
 
-use crate::support::{compressing, cut_to, fast_dir, killed_to};
+use crate::support::{compressing, cut_to, fast_dir, killed_to, put_durable};
 
 const CLIENTS: u64 = 3;
 /// Keys that a client counts on.
@@ -355,4 +355,22 @@ fn results_move_to_another_engine() {
     assert_eq!(target.get(b"k").unwrap(), None, "not applied here");
     assert_eq!(target.get(b"t").unwrap().unwrap(), b"1");
     assert_eq!(target.import_results(b"x").unwrap_err().kind(), ErrorKind::InvalidArgument);
+}
+
+/// The answer holds the end of the range, and goes to the log.
+#[test]
+fn a_range_with_the_longest_end_is_deleted_and_a_longer_one_refused() {
+    let dir = fast_dir();
+    let engine = Engine::open(dir.path(), Options::for_tests()).unwrap();
+    for end_bytes in [MAX_KEY_BYTES + 1, MAX_KEY_BYTES + 2, 70_000] {
+        for keys in [0, 1] {
+            let id = RequestId { session: end_bytes as u64, serial: keys + 1, ack_below: 1 };
+            let range = KeyRange::new("x", vec![b'y'; end_bytes]);
+            let deleted = engine.delete_range_once(&range, 9, &id);
+            let fits = end_bytes == MAX_KEY_BYTES + 1;
+            let expected = if fits { Ok(keys) } else { Err(ErrorKind::InvalidArgument) };
+            assert_eq!(deleted.map(|it| it.deleted).map_err(|error| error.kind()), expected);
+            put_durable(&engine, b"x", b"it still takes writes");
+        }
+    }
 }

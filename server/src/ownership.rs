@@ -1,9 +1,8 @@
 //! Which keys this node may serve, and until when.
 //!
 //! Invariants: no data is touched without an [`Admission`]; one is given only while the lease
-//! lasts, and only for keys of shards that the node owns, has, and has confirmed; an admission is
-//! held until the engine has applied the write or read the value, so that whoever changes the table
-//! can wait until the old one is held by nobody.
+//! lasts, and only for keys of shards that the node owns, has, and has confirmed; nobody waits for
+//! an admission to end: if its shard leaves meanwhile, the engine refuses the work.
 
 mod lease;
 mod requests;

@@ -20,6 +20,15 @@ const SEALED: u64 = u64::MAX;
 const CLOSED: u64 = u64::MAX - 1;
 // Anything else: frozen until that microsecond since `made`. Reads are taken.
 
+/// Why a shard takes nothing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shut {
+    /// Somebody else may serve it.
+    Sealed,
+    /// It is not served here yet.
+    Closed,
+}
+
 /// The gate of a shard.
 pub(crate) struct Gate {
     /// Acquire and release: what was made durable or loaded before it was opened is seen by who finds
@@ -58,6 +67,16 @@ impl Gate {
     /// Whether reads are refused because the shard was sealed.
     pub(crate) fn is_sealed(&self) -> bool {
         self.word.load(Ordering::Acquire) == SEALED
+    }
+
+    /// Why reads are refused, if they are: by one look, for a seal that fails opens the gate again.
+    #[inline]
+    pub(crate) fn shut(&self) -> Option<Shut> {
+        match self.word.load(Ordering::Acquire) {
+            SEALED => Some(Shut::Sealed),
+            CLOSED => Some(Shut::Closed),
+            _ => None,
+        }
     }
 
     /// Whether reads and writes are taken.
@@ -101,7 +120,8 @@ impl Gate {
         }
     }
 
-    fn not_served(&self, shard: ShardId) -> Error {
+    /// The error for whoever has found it shut.
+    pub(crate) fn not_served(&self, shard: ShardId) -> Error {
         let why = if self.is_sealed() { "was sealed here" } else { "is not served here yet" };
         Error::new(ErrorKind::NotServed, format!("shard {shard} {why}: route elsewhere"))
     }

@@ -85,6 +85,7 @@ pub(crate) use bundle::Bundle;
 pub(crate) use chain::join_chain;
 pub(crate) use cold_scans::Layout;
 pub(crate) use entry::{Entry, Slot};
+pub(crate) use gate::Shut;
 pub(crate) use importing::Importing;
 pub(crate) use index_file::{Meta, decode, encode, encode_changes};
 pub(crate) use range_iter::{RangeItem, RangeIter};

@@ -6,11 +6,12 @@
 
 use crate::api::RangeDeleted;
 use crate::core::Core;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::index::key_hash;
 use crate::ops::group::GroupPlan;
-use crate::ops::scan::Walk;
+use crate::ops::scan::{Manner, Walk};
 use crate::ops::write::record_bytes;
+use crate::options::MAX_KEY_BYTES;
 use crate::results::{Claim, Claimed, What, misused};
 use crate::stats::Counters;
 use crate::sync::WordIndex;
@@ -53,6 +54,13 @@ impl Core {
         max_keys: usize,
         request: &RequestId,
     ) -> Result<RangeDeleted> {
+        // The answer may hold it.
+        let (bytes, most) = (range.end.len(), MAX_KEY_BYTES + 1);
+        if bytes > most {
+            return Err(Error::invalid(format!(
+                "end: {bytes} bytes are above the limit of {most}"
+            )));
+        }
         match self.store.results.claim(request, key_hash(&range.start))? {
             Claimed::New(claim) => {
                 let most = max_keys.clamp(1, REQUEST_KEYS);
@@ -77,13 +85,13 @@ impl Core {
     ) -> Result<RangeDeleted> {
         self.check_writable()?;
         let mut keys: Vec<Vec<u8>> = Vec::new();
-        let walk = self.walk(range, false, |visited| {
+        let walk = self.walk_over(range, Manner::SERVED, |visited| {
             if !visited.entry.is_tombstone() {
                 keys.push(visited.key.to_vec());
             }
             Ok(if keys.len() == max_keys { Walk::Stop } else { Walk::On })
         })?;
-        // A key that was already a tombstone may be one that no crash has made safe yet.
+        // A key that was already a tombstone may be one that no crash has made safe yet, whatever reads may show.
         let mut answer = RangeDeleted {
             deleted: 0,
             covered_to: walk.covered_to,
@@ -97,10 +105,12 @@ impl Core {
         };
         if keys.is_empty() {
             if let Some(claim) = claim {
-                let permit = self.acquire_log(Claim::LOG_BYTES)?;
+                let permit = self.acquire_log(record_bytes(&[], None) + Claim::LOG_BYTES)?;
                 // Of no key: so that a checkpoint waits for the result.
                 let held = self.stripes.lock([WordIndex::of(&range.start)]);
-                for shard in self.store.table.load().covering(range) {
+                let table = self.store.table.load_full();
+                self.check_gaps(range, table.covering(range))?;
+                for shard in table.covering(range) {
                     // Its answer is a change too.
                     shard.gate.check_write(shard.id)?;
                 }

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use crate::api::Condition;
 use crate::core::Core;
+use crate::engine::Engine;
 use crate::index::Slot;
 use crate::io::testing::{CrashDisk, PowerCut};
-use crate::options::Options;
+use crate::options::{Options, Visibility};
 use crate::recovery;
 use crate::types::KeyRange;
 
@@ -62,5 +63,17 @@ fn f21_a_put_waits_until_the_range_delete_before_it_is_logged() {
         for key in KEYS {
             assert_eq!(after.get(key).unwrap().as_deref(), Some(value));
         }
+    }
+}
+
+#[test]
+fn a_range_that_is_empty_waits_for_the_delete_that_made_it_so() {
+    for visibility in [Visibility::Durable, Visibility::Applied] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options { visibility, ..Options::for_tests() };
+        let engine = Engine::open(dir.path(), options).unwrap();
+        engine.put(b"k", b"v", &Condition::None).unwrap();
+        let deleted = engine.delete(b"k", &Condition::None).unwrap();
+        assert!(engine.delete_range(&KeyRange::all(), 9).unwrap().lsn >= deleted.lsn);
     }
 }

@@ -8,10 +8,12 @@
 //! - each key that is there from before the chunk to after it is delivered once;
 //! - keys that have [expired](super::expire) are deleted before the chunk is delivered without them.
 
+use std::sync::Arc;
+
 use crate::api::{ScanChunk, ScanOptions};
 use crate::core::Core;
-use crate::error::Result;
-use crate::index::{Entry, RangeItem, RangeIter, Shard, Slot};
+use crate::error::{Error, ErrorKind, Result};
+use crate::index::{Entry, RangeItem, RangeIter, Shard, Shut, Slot};
 use crate::ops::expire::Expired;
 use crate::ops::look_ahead::Left;
 use crate::ops::scan_path::ScanPath;
@@ -146,6 +148,8 @@ impl Core {
         let mut unreadable: Option<Vec<u8>> = None;
         let mut path = ScanPath::default();
         path.reader.checksums = checksums;
+        // Before the index is looked at: a value that expires later may have been renewed by then, unseen.
+        let past_ms = 1..=self.store.options.clock.now_ms();
         let mut walked = self.walk(&options.range, options.reverse, |visited| {
             let Visited { shard, key, entry, guard, .. } = *visited;
             let slot = entry.decode();
@@ -167,7 +171,7 @@ impl Core {
             };
             match (value, &mut expired) {
                 (None, _) => {}
-                (Some((_, expiry_ms)), Some(expired)) if self.is_past(expiry_ms) => {
+                (Some((_, expiry_ms)), Some(expired)) if past_ms.contains(&expiry_ms) => {
                     bytes += key.len();
                     expired.push(key.to_vec());
                 }
@@ -212,15 +216,31 @@ impl Core {
     /// Shows the entries of a range in order, tombstones included, until `visit` stops it or it
     /// has examined enough. The caller waits for the answer's LSN before it passes anything on.
     ///
-    /// What is not served yet is passed over. What was sealed ends the walk before it, or refuses it:
-    /// its keys are somewhere else, and not none.
+    /// What is not served yet is passed over, unless gaps are refused. What was sealed ends the walk before it, or
+    /// refuses it: its keys are somewhere else, and not none.
     pub(crate) fn walk(
         &self,
         range: &KeyRange,
         reverse: bool,
         visit: impl FnMut(&Visited<'_>) -> Result<Walk>,
     ) -> Result<Walked> {
-        self.walk_over(range, Manner { reverse, ..Manner::SERVED }, visit)
+        let settles = self.store.options.visibility == Visibility::Durable;
+        self.walk_over(range, Manner { reverse, settles, ..Manner::SERVED }, visit)
+    }
+
+    /// With `refuse_gaps`, refuses a range of which these shards, which cover it in key order, leave keys out.
+    #[inline]
+    pub(super) fn check_gaps(&self, range: &KeyRange, shards: &[Arc<Shard>]) -> Result<()> {
+        let reaches = |end: &Vec<u8>| end.is_empty() || !range.end.is_empty() && *end >= range.end;
+        let is_whole = || {
+            shards.first().is_some_and(|first| first.range.start <= range.start)
+                && shards.windows(2).all(|pair| pair[0].range.end == pair[1].range.start)
+                && shards.last().is_some_and(|last| reaches(&last.range.end))
+        };
+        if !self.store.options.refuse_gaps || range.is_empty() || is_whole() {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::NotServed, "keys of this range are not here: route elsewhere"))
     }
 
     /// The same over all that is here, served or not.
@@ -259,14 +279,17 @@ impl Core {
             let guard = epoch::pin();
             let table = self.store.table.view(&guard);
             let shards = table.covering(range);
+            if served_only {
+                self.check_gaps(range, shards)?;
+            }
             'shards: for number in 0..shards.len() {
                 let shard = &shards[if reverse { shards.len() - 1 - number } else { number }];
-                if served_only && !shard.gate.serves() {
-                    if !shard.gate.is_sealed() {
+                if served_only && let Some(shut) = shard.gate.shut() {
+                    if shut == Shut::Closed && !self.store.options.refuse_gaps {
                         continue;
                     }
                     if number == 0 {
-                        shard.gate.check_read(shard.id)?;
+                        return Err(shard.gate.not_served(shard.id));
                     }
                     let bound = if reverse { &shard.range.end } else { &shard.range.start };
                     sealed_at = Some(bound.clone());
@@ -307,14 +330,9 @@ impl Core {
             None if reverse => range.start.clone(),
             None => range.end.clone(),
         };
-        let lsn = match self.store.options.visibility {
-            Visibility::Applied => Lsn(0),
-            Visibility::Durable => {
-                words.sort_unstable();
-                words.dedup();
-                words.iter().map(|word| self.stripes.settle(*word)).max().unwrap_or_default()
-            }
-        };
+        words.sort_unstable();
+        words.dedup();
+        let lsn = words.iter().map(|word| self.stripes.settle(*word)).max().unwrap_or_default();
         // A stop may have been at the very last key that the range has room for.
         let far_end = if reverse { &range.start } else { &range.end };
         let done = !stopped || range.is_empty() || covered_to == *far_end;

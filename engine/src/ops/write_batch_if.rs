@@ -51,10 +51,11 @@ impl Core {
     ) -> Result<Option<BatchWritten>> {
         let values = self.values_of(operations)?;
         let changes = check(operations.iter().map(|operation| operation.key).zip(values))?;
-        let _held = self.stripes.lock(changes.keys().map(|key| WordIndex::of(key)));
+        let held = self.stripes.lock(changes.keys().map(|key| WordIndex::of(key)));
         match self.store.results.claim(request, hash_all(&changes))? {
             Claimed::New(_) => Ok(None),
             Claimed::Before(answer, lsn) => {
+                drop(held);
                 self.batch_answer(operations, answer.what, lsn, None).map(Some)
             }
         }
@@ -69,7 +70,8 @@ impl Core {
         operations.iter().map(value_of).collect()
     }
 
-    /// The answer to a batch. `met`: the value that a condition has just met.
+    /// The answer to a batch. `met`: the value that a condition has just met. Without any stripe: it may read a key
+    /// that has expired, and so delete it.
     fn batch_answer(
         &self,
         operations: &[ConditionalWrite<'_>],

@@ -1,13 +1,15 @@
 //! One key at a time: every way of asking, and every way of coming back that must not work.
 
+use std::time::Duration;
+
 use vmemkv_engine::io::testing::PowerCut;
 use vmemkv_engine::{
     ChangeKind, Clock, Condition, ConditionalWrite, Continue, DefragmentOptions, Engine, ErrorKind,
-    KeyRange, Revision, ScanOptions, TryGet,
+    KeyRange, RequestId, Revision, ScanOptions, TryGet,
 };
 
 use super::{START, options, put_for};
-use crate::support::{Bench, put_durable, verify};
+use crate::support::{Bench, fast_dir, put, put_durable, verify, watchdog};
 
 type Asks = fn(&Engine, &[u8]) -> bool;
 
@@ -236,4 +238,41 @@ fn defragment_drops_what_has_expired() {
     verify(engine, "after defragment");
     assert_eq!(engine.recount_live(), Vec::<String>::new());
     assert_eq!(crate::support::contents(engine).len(), 5000);
+}
+
+/// The value that was met is too long to be kept with the answer, so it is read again.
+#[test]
+fn a_batch_that_was_refused_is_asked_for_when_its_key_has_expired() {
+    let (clock, dir) = (Clock::by_hand(START), fast_dir());
+    let engine = Engine::open(dir.path(), options(&clock)).unwrap();
+    put_for(&engine, b"k", &[7; 5000], 10);
+    let condition = Condition::IfAbsent;
+    let batch = [ConditionalWrite { key: b"k", value: Some(b"v"), ttl_ms: None, condition }];
+    let id = RequestId { session: 1, serial: 1, ack_below: 1 };
+    assert!(engine.write_batch_if(&batch, Some(&id)).unwrap().refused.is_some());
+    clock.set(START + 10);
+    let again = watchdog("the batch", 30, || engine.batch_if_before(&batch, &id));
+    assert!(again.unwrap().unwrap().refused.is_some());
+}
+
+#[test]
+fn a_scan_has_a_key_that_is_renewed_while_its_old_value_is_read() {
+    let (clock, dir) = (Clock::by_hand(START), fast_dir());
+    let engine = Engine::open(dir.path(), options(&clock)).unwrap();
+    // So that a scan spends its time between the index and the clock.
+    let large = vec![7; 4 << 20];
+    put(&engine, b"k", b"renewed");
+    std::thread::scope(|scope| {
+        let renewer = scope.spawn(|| {
+            for _ in 0..20 {
+                put_for(&engine, b"k", &large, 10);
+                std::thread::sleep(Duration::from_millis(50));
+                put(&engine, b"k", b"renewed");
+                clock.set(clock.now_ms() + 10);
+            }
+        });
+        while !renewer.is_finished() {
+            assert_eq!(engine.scan(&ScanOptions::default()).unwrap().entries.len(), 1);
+        }
+    });
 }

@@ -199,6 +199,7 @@ fn what_does_not_fit_is_refused_and_the_shard_moves_without() {
         Stretch { after: Revision(5), ..part.clone() },
         Stretch { range: KeyRange::new(*b"a", *b"z"), ..part.clone() },
         Stretch { range: KeyRange::new(*b"d", *b"e"), ..part.clone() },
+        Stretch { range: KeyRange::new(*b"a", vec![b'm'; 1 << 16]), ..part.clone() },
     ] {
         assert_eq!(kind(&target, &wrong, &changes), Some(ErrorKind::InvalidArgument), "{wrong:?}");
     }

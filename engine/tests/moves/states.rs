@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use vmemkv_engine::io::testing::PowerCut;
 use vmemkv_engine::{
-    Condition, Engine, ErrorKind, InstanceState, KeyRange, RequestId, Revision, ScanOptions,
-    ShardEnd, ShardId, SplitShard, TryGet,
+    Condition, Engine, ErrorKind, InstanceState, KeyRange, Options, RequestId, Revision,
+    ScanOptions, ShardEnd, ShardId, SplitShard, TryGet,
 };
 
-use super::node::{LONG, Node, SHARD, by, catch_up, copy, finish, move_shard, range, send_results};
+use super::node::{
+    LONG, Node, SHARD, by, catch_up, copy, finish, move_shard, options, range, send_results,
+};
 use crate::support::{contents, delete, put, put_durable, watchdog};
 
 fn kind<T>(result: vmemkv_engine::Result<T>) -> Option<ErrorKind> {
@@ -308,10 +310,7 @@ fn m05_what_is_ready_survives_a_power_cut() {
 #[test]
 fn m06_only_durable_changes_are_streamed() {
     // Of a source that shows what is not durable yet.
-    let options = vmemkv_engine::Options {
-        visibility: vmemkv_engine::Visibility::Applied,
-        ..super::node::options()
-    };
+    let options = Options { visibility: vmemkv_engine::Visibility::Applied, ..options() };
     let mut source = Node::with(options);
     source.create_shard(SHARD, &range(), 1).unwrap();
     fill(&source, 0, 30, 1);
@@ -431,4 +430,55 @@ fn a_thawed_shard_goes_on_and_its_ready_copy_takes_more() {
     target.own_shard(SHARD, by(1, 1), 2).unwrap();
     assert_eq!(contents(&target), expected);
     assert!(matches!(target.try_get(b"k/more"), Ok(TryGet::Ready(Some(_)) | TryGet::Cold)));
+}
+
+/// Such a seal shuts the gate for a moment.
+#[test]
+fn a_scan_beside_seals_that_fail_is_right_or_refused() {
+    let node = Node::serving(1);
+    node.wait_durable(node.put(b"k", b"v", &Condition::None).unwrap().lsn).unwrap();
+    let options = ScanOptions { range: KeyRange::new("k", "l"), ..ScanOptions::default() };
+    std::thread::scope(|scope| {
+        let sealer = scope.spawn(|| {
+            let wrong = ShardEnd { revision: Revision(0), expiry_ms: 0 };
+            for _ in 0..3000 {
+                node.freeze_shard(SHARD, 1, LONG).unwrap();
+                node.seal_shard(SHARD, 1, by(1, 1), &wrong).unwrap_err();
+            }
+        });
+        while !sealer.is_finished() {
+            match node.scan(&options) {
+                Ok(chunk) => assert!(chunk.done && chunk.entries.len() == 1, "{chunk:?}"),
+                Err(error) => assert_eq!(error.kind(), ErrorKind::NotServed),
+            }
+        }
+    });
+}
+
+/// A call that was let in before a move may come to the engine at any time behind it.
+#[test]
+fn a_range_that_has_left_is_not_taken_for_empty() {
+    let (from, to) = (Node::with(Options { refuse_gaps: true, ..options() }), Node::new());
+    for (id, start, end) in [(1, "", "a"), (SHARD.0, "a", "n"), (2, "n", "")] {
+        from.create_shard(ShardId(id), &KeyRange::new(start, end), 1).unwrap();
+    }
+    let answers = |start: &str, end: &str| {
+        let range = KeyRange::new(start, end);
+        let scan = ScanOptions { range: range.clone(), ..ScanOptions::default() };
+        [
+            kind(from.scan(&scan)),
+            kind(from.checksum(&range, &|| false)),
+            kind(from.delete_range(&range, 9)),
+        ]
+    };
+    assert_eq!(answers("", ""), [None; 3]);
+    move_shard(&from, &to, by(1, 1), 1);
+    from.drop_shard(SHARD, 1).unwrap();
+    for (start, end) in [("b", "c"), ("", "b"), ("m", ""), ("", "")] {
+        assert_eq!(answers(start, end), [Some(ErrorKind::NotServed); 3], "{start} to {end}");
+    }
+    assert_eq!([answers("", "a"), answers("n", "")], [[None; 3]; 2]);
+    // It is on its way back.
+    from.prepare(by(2, 1), 2);
+    assert_eq!(answers("b", "c"), [Some(ErrorKind::NotServed); 3]);
 }

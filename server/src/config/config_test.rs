@@ -53,6 +53,7 @@ fn options_are_managed_and_follow_the_engine() {
     let options = EngineConfig::default().to_options();
     let expected = vmemkv_engine::Options {
         sharding: vmemkv_engine::Sharding::Managed,
+        refuse_gaps: true,
         ..vmemkv_engine::Options::default()
     };
     assert_eq!(options, expected);

@@ -169,6 +169,7 @@ impl EngineConfig {
                 Compression::Zstd => vmemkv_engine::Compression::Zstd,
             },
             sharding: Sharding::Managed,
+            refuse_gaps: true,
             create: true,
             wal_segment_bytes: self.wal_segment_bytes,
             wal_ring_bytes: self.wal_ring_bytes,

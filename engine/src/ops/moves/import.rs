@@ -55,12 +55,11 @@ impl Core {
             match judge(import, here)? {
                 Verdict::There => return self.wait_for_log(),
                 Verdict::Wipe(instances) => {
+                    let judged = |(id, instance)| Some((id, instance, table.get(id)?.life()));
+                    let judged: Vec<_> = instances.into_iter().filter_map(judged).collect();
                     drop(state);
-                    for (id, instance) in instances {
-                        let found = table.get(id).filter(|shard| shard.instance == instance);
-                        if let Some(shard) = found {
-                            self.remove(id, instance, shard.life())?;
-                        }
+                    for (id, instance, life) in judged {
+                        self.remove(id, instance, life)?;
                     }
                 }
                 Verdict::Make => {
@@ -142,6 +141,9 @@ impl Core {
     fn copied(&self, shard: &Shard, by: MoveId, revision: Revision) -> Result<Lsn> {
         if shard.is_retired() {
             return Err(superseded(shard.id, by, "was dropped meanwhile"));
+        }
+        if shard.gate.serves() {
+            return Err(superseded(shard.id, by, "is not imported any more"));
         }
         let expiry_ms = shard.life().expiry_ms;
         let life = Life { state: InstanceState::Import, by, at: revision, expiry_ms };

@@ -16,6 +16,8 @@ mod import;
 mod judge;
 mod past;
 mod remove;
+#[cfg(test)]
+mod remove_test;
 mod results;
 mod source;
 mod states;

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::feed::{Change, ChangeKind, MAX_STRETCHES, Stretch};
 use crate::index::{Importing, Shard};
 use crate::ops::group::op;
-use crate::options::MAX_BATCH_BYTES;
+use crate::options::{MAX_BATCH_BYTES, MAX_KEY_BYTES};
 use crate::store::Store;
 use crate::types::{KeyRange, Lsn, Revision, ShardId, Value};
 use crate::wal::{Body, Op, Past, Record, RequestId};
@@ -118,6 +118,9 @@ fn check(shard: &Shard, stretch: &Stretch, changes: &[Change], copied: Revision)
     let invalid = |what: &str| Err(Error::invalid(format!("past of shard {}: {what}", shard.id)));
     if range.is_empty() || shard.range.intersect(range) != *range {
         return invalid("a range that is not the shard's");
+    }
+    if range.start.len().max(range.end.len()) > MAX_KEY_BYTES + 1 {
+        return invalid("a bound of its range is too long");
     }
     if after > next || *next > copied {
         return invalid("it ends before it begins, or after the copy");

@@ -53,18 +53,23 @@ impl Core {
         for _ in 0..ROUNDS {
             let state = self.table_lock.lock();
             self.check_writable()?;
-            let found = self.store.table.load().get(id).cloned();
+            let found = self
+                .store
+                .table
+                .load()
+                .get(id)
+                .map(|shard| (shard.instance, shard.epoch(), shard.life()));
             let wanted = match &found {
-                Some(shard) => decide(shard.epoch(), &shard.life())?,
+                Some((_, epoch, life)) => decide(*epoch, life)?,
                 None => false,
             };
             drop(state);
-            let Some(shard) = found.filter(|_| wanted) else {
+            let Some((instance, _, life)) = found.filter(|_| wanted) else {
                 // Somebody may have dropped it just now.
                 self.wait_for_log()?;
                 return Ok(false);
             };
-            if self.remove(id, shard.instance, shard.life())? {
+            if self.remove(id, instance, life)? {
                 return Ok(true);
             }
         }
@@ -72,7 +77,7 @@ impl Core {
         Err(Error::new(ErrorKind::Unavailable, what))
     }
 
-    /// Removes an instance that lives this life; false when it does not any more.
+    /// Removes an instance that lives this life, the one that was judged under the table lock; false when it does not any more.
     pub(crate) fn remove(&self, id: ShardId, instance: InstanceId, life: Life) -> Result<bool> {
         let mut removed = None;
         let result = self.change_table(0, &[id], &mut |_, table, shards| {
