@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use crate::api::Identity;
+use crate::backup::COPIES;
 use crate::checkpoint::manifest::{MANIFEST, Manifest, ManifestShard};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::{self, IDENTITY};
@@ -42,6 +43,7 @@ pub(crate) fn check(disk: &dyn Disk, options: &Options) -> Result<()> {
             || name == LOCK
             || name.starts_with(MANIFEST)
             || name.starts_with(IDENTITY)
+            || name == COPIES
     };
     if let Some(other) = names.iter().find(|name| !started_by_us(name)) {
         let advice = if options.create { "; give an empty or a new one" } else { "" };
@@ -88,7 +90,7 @@ pub(crate) fn make(disk: &dyn Disk, options: &Options) -> Result<()> {
     manifest.next_instance = InstanceId(next);
     manifest.next_shard = ShardId(next);
     replace_file(disk, Path::new(MANIFEST), &manifest.encode())?;
-    let identity = Identity { node_id: identity::new_node_id()?, ..Identity::default() };
+    let identity = Identity { node_id: identity::new_id()?, ..Identity::default() };
     identity::store(disk, &identity)
 }
 

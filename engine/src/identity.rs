@@ -76,9 +76,9 @@ pub(crate) fn store(disk: &dyn Disk, identity: &Identity) -> Result<()> {
     replace_file(disk, Path::new(IDENTITY), &file)
 }
 
-/// A node id from the operating system's randomness: 1 to 2^53 - 1, so that every JSON reader
+/// An id from the operating system's randomness: 1 to 2^53 - 1, so that every JSON reader
 /// keeps it exact.
-pub(crate) fn new_node_id() -> Result<u64> {
+pub(crate) fn new_id() -> Result<u64> {
     let mut bytes = [0; 8];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
         .map_err(|error| Error::io("read randomness from", "the system", &error.into()))?;

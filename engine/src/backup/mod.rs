@@ -2,8 +2,9 @@
 //! from one.
 //!
 //! `source` reads the directory and hands out parts; `held` keeps what it reads; `state` says what a
-//! copy is of. `folder` stores parts, `listing` says which belong to which copy, `restore` makes a directory
-//! of them. Source and folder may be on two machines: a part is plain bytes. Why so:
+//! copy is of, `ledger` on which copies the next may build. `folder` stores parts, `listing` says which belong to
+//! which copy, `restore` makes a directory of them.
+//! Source and folder may be on two machines: a part is plain bytes. Why so:
 //! `docs/decisions/0018-a-backup-is-a-checkpoint-and-its-log.md`.
 //!
 //! Invariants: a copy is whole or not there; the one before it stays until then; every byte that is restored
@@ -11,6 +12,7 @@
 
 mod folder;
 mod held;
+mod ledger;
 mod listing;
 mod restore;
 mod source;
@@ -18,6 +20,7 @@ mod state;
 
 pub use folder::{BackupFolder, BackupWriter, Stored};
 pub(crate) use held::Backups;
+pub(crate) use ledger::COPIES;
 pub use restore::Restored;
 pub use state::{BackupShard, BackupState};
 
@@ -27,8 +30,8 @@ use crate::error::Result;
 /// What to copy, and how.
 #[derive(Clone, Debug, Default)]
 pub struct BackupOptions {
-    /// What the receiver has already, from an earlier copy: it is not sent again. Of another directory:
-    /// not looked at.
+    /// What the receiver has already, from an earlier copy: it is not sent again. One that the
+    /// directory does not know to be of its own past is not looked at.
     pub older: Option<BackupState>,
     /// Read at most so many bytes a second; 0: as fast as readers and writers allow.
     pub bytes_per_second: u64,

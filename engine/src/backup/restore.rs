@@ -112,12 +112,12 @@ impl BackupFolder {
         }
         let path = self.disk.root().join(MANIFEST);
         let manifest = Manifest::decode(&path, &self.content(listing, MANIFEST)?)?;
-        let apart = Revision(floor(&manifest).0.saturating_add(identity::new_node_id()? & APART));
+        let apart = Revision(floor(&manifest).0.saturating_add(identity::new_id()? & APART));
         let manifest = Manifest { revision_floor: apart, ..manifest };
         replace_file(disk, Path::new(MANIFEST), &manifest.encode())?;
         let path = self.disk.root().join(IDENTITY);
         let old = identity::decode(&path, &self.content(listing, IDENTITY)?)?;
-        let node_id = identity::new_node_id()?;
+        let node_id = identity::new_id()?;
         identity::store(disk, &Identity { node_id, boot: 0, ..old })?;
         restored.node_id = node_id;
         restored.files += 2;

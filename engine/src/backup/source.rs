@@ -13,7 +13,7 @@ use std::path::Path;
 
 use super::held::{Held, Position};
 use super::state::{BackupShard, BackupState, STATE};
-use super::{BackupOptions, BackupPart};
+use super::{BackupOptions, BackupPart, ledger};
 use crate::checkpoint::manifest::{MANIFEST, Manifest, ManifestShard, index_path};
 use crate::core::Core;
 use crate::error::{Error, ErrorKind, Result};
@@ -47,6 +47,7 @@ impl Core {
             (identity::load(&*self.disk)?, read_whole(&*self.disk, IDENTITY.as_ref())?)
         };
         let state = BackupState {
+            id: identity::new_id()?,
             node_id: identity.0.node_id,
             cluster_id: identity.0.cluster_id,
             lineage: manifest.revision_floor.0,
@@ -55,10 +56,14 @@ impl Core {
             segments: manifest.segments.iter().map(|s| (s.segment, s.base_bytes)).collect(),
             shards,
         };
+        let known = ledger::enter(&*self.disk, state.id);
         let older = options.older.as_ref().filter(|older| {
             let is_of_this = (older.node_id, older.lineage) == (state.node_id, state.lineage);
-            is_of_this && older.checkpoint <= state.checkpoint
+            is_of_this && older.checkpoint <= state.checkpoint && known.contains(&older.id)
         });
+        if options.older.is_some() && older.is_none() {
+            tracing::warn!("the backup before is not known to this directory: all is copied anew");
+        }
         let none = BackupState::default();
         let older = older.unwrap_or(&none);
         let duty = || if self.space.holds_up_writers() { 1.0 } else { POLITE };

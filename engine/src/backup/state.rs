@@ -1,7 +1,7 @@
 //! What a copy is of: the file `BACKUP` in it, as text.
 //!
 //! Its lines are a name and numbers: `vmemkv-backup 1` (the format), `node`, `cluster`, `lineage`,
-//! `checkpoint`, `lsn`, then `segment <number> <immutable bytes>` for each of the value log, and
+//! `checkpoint <number> <id of the copy>`, `lsn`, then `segment <number> <immutable bytes>` for each of the value log, and
 //! `shard <id> <epoch> <revision> <start> <end>` for each that was served, keys in hex, `-` for an end that
 //! is open.
 //!
@@ -32,6 +32,8 @@ pub struct BackupShard {
 /// What a copy is of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BackupState {
+    /// Drawn at random for each copy; 0 for one of before there were ids.
+    pub id: u64,
     /// Whose directory it was.
     pub node_id: u64,
     /// The cluster of that node; 0: none.
@@ -64,8 +66,8 @@ impl BackupState {
     /// The part of it that the source of the next copy has to know.
     pub fn position(&self) -> String {
         let mut text = format!(
-            "{FORMAT}\nnode {}\ncluster {}\nlineage {}\ncheckpoint {}\nlsn {}\n",
-            self.node_id, self.cluster_id, self.lineage, self.checkpoint, self.lsn
+            "{FORMAT}\nnode {}\ncluster {}\nlineage {}\ncheckpoint {} {}\nlsn {}\n",
+            self.node_id, self.cluster_id, self.lineage, self.checkpoint, self.id, self.lsn
         );
         for (segment, bytes) in &self.segments {
             let _ = writeln!(text, "segment {segment} {bytes}");
@@ -88,7 +90,7 @@ impl BackupState {
                 "node" => state.node_id = number()?,
                 "cluster" => state.cluster_id = number()?,
                 "lineage" => state.lineage = number()?,
-                "checkpoint" => state.checkpoint = number()?,
+                "checkpoint" => (state.checkpoint, state.id) = (number()?, number().unwrap_or(0)),
                 "lsn" => state.lsn = Lsn(number()?),
                 "segment" => {
                     let segment = (number()?.try_into().ok()?, number()?.try_into().ok()?);
@@ -147,6 +149,7 @@ mod tests {
             range: KeyRange::new(start, end),
         };
         let state = BackupState {
+            id: 6,
             node_id: 7,
             cluster_id: 8,
             lineage: 9,
@@ -160,6 +163,12 @@ mod tests {
         assert_eq!(front, BackupState { shards: Vec::new(), ..state });
         assert_eq!([front.has_of_segment(4, 10), front.has_of_segment(4, 11)], [4096, 0]);
         assert_eq!(front.has_of_segment(3, 1), 0);
+    }
+
+    #[test]
+    fn a_copy_of_before_there_were_ids_is_read() {
+        let state = BackupState::decode("vmemkv-backup 1\ncheckpoint 3\n");
+        assert_eq!(state, Some(BackupState { checkpoint: 3, ..BackupState::default() }));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Copies on top of older ones, and what a restored directory is.
 
+use std::process::Command;
 use std::sync::mpsc::channel;
 
 use super::{copy, holds, restored};
@@ -86,6 +87,49 @@ fn a_restored_directory_is_of_a_new_node_and_a_new_lineage() {
     assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
     let error = folder.restore(newest + 1, dir.path().join("x"), &mut |_, _| ()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
+}
+
+/// Behind a snapshot of the volume both histories have the same checkpoints, and values at the same places.
+#[test]
+fn a_directory_that_was_set_back_builds_only_on_copies_of_its_own_past() {
+    let (dir, options) = (fast_dir(), small());
+    let path = |name| dir.path().join(name);
+    let open = |name| Engine::open(path(name), options.clone()).unwrap();
+    let [mut before, mut behind] =
+        ["before", "behind"].map(|name| BackupFolder::open(path(name)).unwrap());
+    let engine = open("data");
+    fill(&engine, 0..100, 0);
+    copy(&engine, &mut before).unwrap();
+    engine.close().unwrap();
+    let copied = Command::new("cp").arg("-R").args([path("data"), path("snapshot")]).status();
+    assert!(copied.unwrap().success());
+
+    let engine = open("data");
+    fill(&engine, 100..200, 1);
+    let (abandoned, _) = copy(&engine, &mut behind).unwrap();
+
+    let engine = open("snapshot");
+    fill(&engine, 100..200, 2);
+    let (state, _) = copy(&engine, &mut behind).unwrap();
+    holds(&behind, &options, &contents(&engine), "on a copy of the other history");
+    assert!(state.checkpoint >= abandoned.checkpoint, "the numbers alone have told them apart");
+    for folder in [&mut before, &mut behind] {
+        let (_, stored) = copy(&engine, folder).unwrap();
+        assert!(stored.kept_bytes > 200_000, "{stored:?}");
+        holds(folder, &options, &contents(&engine), "on a copy of its own past");
+    }
+}
+
+#[test]
+fn a_directory_that_cannot_remember_its_copies_is_copied_whole() {
+    let (dir, options) = (fast_dir(), small());
+    let engine = Engine::open(dir.path().join("data"), options.clone()).unwrap();
+    let mut folder = BackupFolder::open(dir.path().join("backup")).unwrap();
+    std::fs::create_dir(dir.path().join("data/COPIES")).unwrap();
+    fill(&engine, 0..100, 0);
+    copy(&engine, &mut folder).unwrap();
+    assert_eq!(copy(&engine, &mut folder).unwrap().1.kept_bytes, 0);
+    holds(&folder, &options, &contents(&engine), "the second one");
 }
 
 #[test]
