@@ -215,10 +215,7 @@ fn check_run(state: &ClusterState, request: &internal::HeartbeatRequest) -> Resu
     let cluster = &state.cluster;
     if cluster_id != cluster.cluster_id {
         // A refusal would end the lease, over which a router that has lost its disk has no say.
-        let message = format!(
-            "node {node_id} belongs to cluster {cluster_id}, this is cluster {}",
-            cluster.cluster_id
-        );
+        let message = cluster.about_stranger(node_id, cluster_id);
         return Err(ApiError::new(ErrorKind::Unavailable, message));
     }
     if generation != cluster.generation {

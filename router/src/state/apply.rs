@@ -229,10 +229,7 @@ pub fn check_registration(
     }
     let refuse = |what: String| Err(Refusal::Precondition(format!("node {node_id} {what}")));
     if cluster_id != 0 && cluster_id != cluster.cluster_id {
-        return refuse(format!(
-            "belongs to cluster {cluster_id}, this is cluster {}",
-            cluster.cluster_id
-        ));
+        return Err(Refusal::Precondition(cluster.about_stranger(node_id, cluster_id)));
     }
     if generation > cluster.generation {
         return refuse(format!(

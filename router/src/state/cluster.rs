@@ -32,6 +32,15 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// What is wrong with a node of another cluster, and what to do.
+    pub(crate) fn about_stranger(&self, node_id: u64, cluster_id: u64) -> String {
+        format!(
+            "node {node_id} belongs to cluster {cluster_id}, this is cluster {}; check the server's \
+             `routers`, or, if all routers have lost their data, see `vmemkv router recover --help`",
+            self.cluster_id
+        )
+    }
+
     /// An id that was never used.
     pub(super) fn allocate(&mut self) -> u64 {
         self.next_id += 1;

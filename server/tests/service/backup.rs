@@ -47,6 +47,25 @@ async fn a_backup_ends_with_its_manifest_and_the_next_one_has_what_is_new() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_index_ends_a_backup_with_advice_that_helps() {
+    let fixture = Fixture::start().await;
+    fill(&mut fixture.client().await, "k", 500, 100).await;
+    backup(&fixture, v1::BackupRequest::default()).await;
+    for file in std::fs::read_dir(fixture.dir.path().join("data/t1")).unwrap() {
+        let path = file.unwrap().path();
+        let mut content = std::fs::read(&path).unwrap();
+        let middle = content.len() / 2;
+        content[middle] ^= 1;
+        std::fs::write(path, content).unwrap();
+    }
+    let mut admin = NodeAdminClient::new(channel(&fixture.server).await);
+    let parts = admin.backup(v1::BackupRequest::default()).await.unwrap().into_inner();
+    let status = parts.try_collect::<Vec<_>>().await.unwrap_err();
+    assert!(status.message().contains("back up again"), "{status}");
+    backup(&fixture, v1::BackupRequest::default()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn there_is_one_at_a_time_and_it_ends_with_its_caller() {
     let fixture = Fixture::start().await;
     let mut admin = NodeAdminClient::new(channel(&fixture.server).await);

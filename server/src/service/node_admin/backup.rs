@@ -60,7 +60,11 @@ pub(super) fn serve(
             Ok(Err(error)) => {
                 tracing::warn!(%error, "a backup has ended early");
                 let table = node.ownership.table();
-                Err(engine_error::to_api(&error, Effect::None, &table).to_status())
+                let mut told = engine_error::to_api(&error, Effect::None, &table);
+                if error.kind() == ErrorKind::Corrupt {
+                    told.message += "; back up again, which writes a damaged index anew";
+                }
+                Err(told.to_status())
             }
             Err(error) => Err(error.to_status()),
         };
