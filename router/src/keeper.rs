@@ -90,7 +90,15 @@ impl Keeper {
         let known =
             self.raft.state().read(|state| (state.cluster.cluster_id, state.cluster.lease_ms));
         let Beginning { boundaries, recovered } = &self.beginning;
-        if known.0 != 0 && (!boundaries.is_empty() || recovered.is_some()) {
+        if let Some(restored) = recovered
+            && ![0, restored.cluster_id].contains(&known.0)
+        {
+            tracing::error!(
+                stored = known.0,
+                recovered = restored.cluster_id,
+                "`recovered` is not used: the data directory has another cluster; put it aside and start again"
+            );
+        } else if known.0 != 0 && (!boundaries.is_empty() || recovered.is_some()) {
             tracing::info!(
                 "the cluster exists already: initial_boundaries and recovered are not used"
             );

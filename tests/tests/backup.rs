@@ -5,6 +5,7 @@
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -283,6 +284,44 @@ async fn the_last_copy_of_lost_keys_is_not_replaced() -> Result<()> {
     pair.command(&create)?;
     server.end()?;
     refuses(&["engine", "backup", &path("new-drive"), &of_node], "has the backup of node")
+}
+
+/// A server comes back with a snapshot of its volume, while backups go on by their schedule.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_was_set_back_does_not_replace_its_newer_backups() -> Result<()> {
+    let _turn = turn();
+    let folder = vmemkv_tests::folder()?;
+    let mut pair = Pair::start(VMEMKV, folder.path(), &[], [&[], &[]])?;
+    let [of_cluster, of_node, data, snapshot] = ["cluster", "node", "server-0", "snapshot"]
+        .map(|name| folder.path().join(name).display().to_string());
+    let address = partition(&pair.client().await?).await?.remove(0).address;
+    pair.command(&["put", "before", "value"])?;
+    pair.servers[0].end()?;
+    ensure!(Command::new("cp").args(["-R", &data, &snapshot]).status()?.success());
+    let start = |data: &str| {
+        let at = ["server", "--json", "--listen", &address, "--http-listen", "127.0.0.1:0"];
+        let rest = ["--routers", pair.address(), "--data", data];
+        Process::start(VMEMKV, &[&at[..], &rest].concat(), &[])
+    };
+    let mut server = start(&data)?;
+    eventually("it serves", || Ok(pair.command(&["put", "behind", "value"]).is_ok())).await?;
+    let (create, node) =
+        (["backup", "create", &of_cluster], ["node", "backup", &address, &of_node]);
+    pair.command(&create)?;
+    pair.command(&node)?;
+    server.end()?;
+
+    let is_refused = |command: &[&str]| {
+        let told = pair.command(command).err().with_context(|| format!("{command:?} is done"))?;
+        anyhow::Ok(told.to_string().contains("is older than its last backup"))
+    };
+    ensure!(is_refused(&["engine", "backup", &snapshot, &of_node])?);
+    let _server = start(&snapshot)?;
+    eventually("it answers", || is_refused(&create)).await?;
+    ensure!(is_refused(&create)? && is_refused(&node)?);
+    ensure!(restored(&folder.path().join("beside"), &of_cluster)?.1["count"] == 2);
+    pair.command(&["backup", "create", &of_cluster, "--accept-data-loss"])?;
+    pair.command(&create).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

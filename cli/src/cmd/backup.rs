@@ -15,6 +15,7 @@ use serde_json::json;
 use vmemkv_engine::BackupState;
 use vmemkv_proto::v1;
 
+use super::backup_guard::BackupGuard;
 use super::backup_map::{BackupMap, NodeCopy};
 use super::engine_backup::open_folder;
 use super::{backup_restore, node_backup, node_target};
@@ -63,7 +64,7 @@ pub struct CreateArgs {
     /// Read at most this many bytes a second of a node [default: as fast as its readers and writers allow]
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub bytes_per_second: u64,
-    /// Replace the backup in DEST although it has keys of a server that was given up since
+    /// Replace the backup in DEST although it has keys of a server that was given up or set back since
     #[arg(long)]
     pub accept_data_loss: bool,
 }
@@ -124,6 +125,12 @@ async fn create(args: &CreateArgs, context: &Context) -> Result {
         // Each round anew: a server may have come.
         let mut copies: Vec<(NodeCopy, BackupState)> = Vec::new();
         let nodes = node_target::list(context).await?;
+        if nodes.is_empty() {
+            return Err(Failure::failed(
+                "no server has registered yet: there is nothing to back up",
+            )
+            .with_hint("if servers run, their logs say why they are not let in"));
+        }
         for node in &nodes {
             // One that has nothing may be gone.
             let is_gone = matches!(node.state(), v1::NodeState::Removed)
@@ -135,8 +142,14 @@ async fn create(args: &CreateArgs, context: &Context) -> Result {
             let fetched = async {
                 let mut target = node_target::reach(context, node).await?;
                 let mut folder = open_folder(&node_folder(dest, node_id))?;
+                let guard = if args.accept_data_loss {
+                    BackupGuard::default()
+                } else {
+                    BackupGuard::of(&folder)
+                };
                 let limit = args.bytes_per_second;
-                node_backup::fetch(&mut target, &mut folder, limit, context, &mut progress).await
+                node_backup::fetch(&mut target, &mut folder, guard, limit, context, &mut progress)
+                    .await
             };
             let (state, stored) = fetched.await.map_err(|failure| {
                 let hint = format!("the backup before it in {} is as it was", dest.display());

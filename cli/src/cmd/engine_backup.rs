@@ -9,6 +9,7 @@ use vmemkv_engine::{
     BackupFolder, BackupOptions, BackupState, Engine, Options, Restored, Sharding, Stored,
 };
 
+use super::backup_guard::BackupGuard;
 use super::engine::failure;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -62,8 +63,10 @@ pub(super) fn backup(dir: &Path, dest: &Path, context: &Context) -> Result {
     let mut progress = Progress::start("backup", context.output, None);
     let copied = (|| {
         let options = BackupOptions { older: folder.older(), bytes_per_second: 0 };
+        let mut guard = BackupGuard::of(&folder);
         let mut writer = folder.begin()?;
         let state = engine.backup(&options, &mut |part| {
+            guard.see(part)?;
             writer.take(part)?;
             let stored = writer.stored();
             progress.update(stored.new_bytes, stored.files);

@@ -5,6 +5,7 @@
 mod at_work;
 mod auth;
 pub mod backup;
+mod backup_guard;
 mod backup_map;
 mod backup_restore;
 mod backup_sum;

@@ -9,6 +9,7 @@ use clap::Args;
 use vmemkv_engine::{BackupFolder, BackupPart, BackupState, Stored};
 use vmemkv_proto::v1;
 
+use super::backup_guard::BackupGuard;
 use super::engine_backup::{open_folder_of, stopped, stored_json, stored_text};
 use super::node_target::{NodeTarget, find};
 use crate::context::Context;
@@ -35,8 +36,9 @@ pub(super) async fn run(args: &BackupArgs, context: &Context) -> Result {
     let mut node = find(context, args.node.as_deref()).await?;
     let mut folder = open_folder_of(node.node_id, &args.dest)?;
     let mut progress = Progress::start("backup", context.output, None);
+    let guard = BackupGuard::of(&folder);
     let fetched =
-        fetch(&mut node, &mut folder, args.bytes_per_second, context, &mut progress).await;
+        fetch(&mut node, &mut folder, guard, args.bytes_per_second, context, &mut progress).await;
     progress.finish();
     let hint = format!("the backup before it in {} is as it was", args.dest.display());
     let of_node = format!("node {} at {}", node.node_id, node.address);
@@ -53,6 +55,7 @@ pub(super) async fn run(args: &BackupArgs, context: &Context) -> Result {
 pub(super) async fn fetch(
     node: &mut NodeTarget,
     folder: &mut BackupFolder,
+    mut guard: BackupGuard,
     bytes_per_second: u64,
     context: &Context,
     progress: &mut Progress,
@@ -66,7 +69,8 @@ pub(super) async fn fetch(
     while let Some(part) = parts.message().await? {
         done = part.done;
         if !done {
-            writer.take(&taken(&part)).map_err(failed)?;
+            let part = taken(&part);
+            guard.see(&part).and_then(|()| writer.take(&part)).map_err(failed)?;
             let stored = writer.stored();
             progress.update(stored.new_bytes, stored.files);
         }

@@ -263,11 +263,9 @@ pub fn check_registration(
     if retried || (later && chained) {
         return Ok(Some(Node::clone(node)));
     }
-    refuse(format!(
-        "has started elsewhere since (start {} is known, this is start {}): \
-         its data directory is a copy or an old backup",
-        node.boot_number, registration.boot_number
-    ))
+    let what = "has an old copy of its data directory: bring back the newer one, or see \
+                docs/operations.md, A server that was set back";
+    refuse(what.into())
 }
 
 /// The first server owns everything, cut at the boundaries.
