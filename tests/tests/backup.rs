@@ -328,7 +328,9 @@ async fn a_server_that_was_set_back_does_not_replace_its_newer_backups() -> Resu
 async fn a_value_that_was_damaged_on_its_server_keeps_no_other_from_being_restored() -> Result<()> {
     let _turn = turn();
     let (old, new) = (vmemkv_tests::folder()?, vmemkv_tests::folder()?);
-    let pair = Pair::start(VMEMKV, old.path(), &[], [&[], &[]])?;
+    // The fixture takes the compressions in turn, and the value is to be found by its bytes.
+    let plain = [("VMEMKV_SERVER__ENGINE__COMPRESSION", "none")];
+    let pair = Pair::start(VMEMKV, old.path(), &[], [&plain, &[]])?;
     for key in ["first", "rotten", "third"] {
         pair.command(&["put", key, &key.repeat(20)])?;
     }
