@@ -21,6 +21,7 @@ mod raft;
 mod router;
 mod service;
 pub mod state;
+mod text;
 mod transport;
 
 pub use self::config::Config;

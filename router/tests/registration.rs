@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use tonic::Code;
 use vmemkv_proto::limits::MAX_CONFIRMED_SHARDS;
+use vmemkv_proto::v1::GetClusterStatusRequest;
 use vmemkv_router::Config;
 
-use crate::common::{TestRouter, TestServer};
+use crate::common::{TestRouter, TestServer, http, until};
 
 /// A server counts as silent only after two seconds, so that a test may be held up; and a lease is
 /// longer than any of them waits.
@@ -222,4 +223,47 @@ async fn servers_of_other_clusters_are_refused() {
     }
     let mut nobody = TestServer::new(0);
     assert_eq!(nobody.register(&router).await.unwrap_err().code(), Code::InvalidArgument);
+}
+
+async fn problems(router: &TestRouter) -> String {
+    let status = router.admin().get_cluster_status(GetClusterStatusRequest {}).await.unwrap();
+    status.into_inner().problems.join("\n")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_says_why_a_server_is_refused_until_it_is_let_in() {
+    let router = TestRouter::start().await;
+    let mut server = TestServer::new(1);
+    server.register(&router).await.unwrap();
+    let set_back = server.clone();
+    server.reboot();
+    server.register(&router).await.unwrap();
+    until("the refusal shows", async || {
+        set_back.clone().register(&router).await.unwrap_err();
+        problems(&router).await.contains("refused: node 1 has an old copy")
+    })
+    .await;
+    assert!(http(&router, "/").await.contains("mend what it is refused for"));
+
+    server.register(&router).await.unwrap();
+    until("it is silent", async || problems(&router).await.contains("no heartbeat")).await;
+    let told = problems(&router).await;
+    assert!(told.ends_with("it owns 1 shard"), "{told}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stranger_shows_in_the_status_only_of_a_router_without_servers() {
+    let (own, wiped) = (TestRouter::start().await, TestRouter::start().await);
+    let mut stranger = TestServer::new(1);
+    stranger.register(&own).await.unwrap();
+    until("the refusal shows", async || {
+        stranger.heartbeat(&wiped).await.unwrap_err();
+        problems(&wiped).await.contains("vmemkv router recover")
+    })
+    .await;
+
+    TestServer::new(2).register(&wiped).await.unwrap();
+    until("it is silent", async || problems(&wiped).await.contains("no heartbeat")).await;
+    let told = problems(&wiped).await;
+    assert!(!told.contains("refused"), "{told}");
 }

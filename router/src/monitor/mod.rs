@@ -5,7 +5,9 @@
 //! sweep, as many again); nothing here decides about leases; what was reported in an earlier term of
 //! leadership counts for nothing.
 
-use std::collections::HashMap;
+mod refusals;
+
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use parking_lot::Mutex;
 use vmemkv_proto::internal::v1 as internal;
 use vmemkv_proto::limits::MAX_KEY_BYTES;
 
+use self::refusals::Refusals;
 use crate::clock::Clock;
 use crate::operations::{Busy, Report, Taker};
 use crate::state::ClusterState;
@@ -87,6 +90,7 @@ struct Inner {
     loads: HashMap<u64, Load>,
     /// Where the requests for a busy shard would be halved.
     balance_keys: HashMap<u64, Bytes>,
+    refusals: Refusals,
 }
 
 impl Monitor {
@@ -117,6 +121,21 @@ impl Monitor {
         let at = self.clock.now();
         let seen = Seen { incarnation, at, map_version, ..Seen::default() };
         self.inner.lock().nodes.insert(node_id, seen);
+    }
+
+    /// Nothing speaks against a server any more.
+    pub(crate) fn accepted(&self, node_id: u64) {
+        self.inner.lock().refusals.forget(node_id);
+    }
+
+    /// A server was not let in.
+    pub(crate) fn refused(&self, node_id: u64, reason: String) {
+        self.inner.lock().refusals.add(node_id, reason, self.clock.now());
+    }
+
+    /// Why servers that still ask are not let in, by node.
+    pub(crate) fn refusals(&self) -> BTreeMap<u64, String> {
+        self.inner.lock().refusals.reasons(self.clock.now())
     }
 
     /// A heartbeat that has been checked against the state.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::status::Figures;
-use super::text;
 use crate::state::Shard;
+use crate::text;
 
 /// How many parts a band has at most: a phone shows each with some 3 pixels.
 const MOST: usize = 120;

@@ -10,11 +10,12 @@ use vmemkv_proto::v1;
 
 use super::band;
 use super::status::{Disk, Figures, Latency, Listed, Node, Operation, Router, Status};
-use super::{summary, text};
+use super::summary;
 use crate::monitor;
 use crate::service::problems::Problem;
 use crate::service::status::StatusView;
 use crate::state::{self, ClusterState, NodeState, Shard};
+use crate::text;
 
 /// How many of each are listed.
 const PROBLEMS: usize = 20;

@@ -7,8 +7,8 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use vmemkv_proto::limits::MAX_KEY_BYTES;
 
-use super::text;
 use crate::state::{ClusterState, hex};
+use crate::text;
 
 /// What a query must look like.
 const USAGE: &str = "ask with ?key=TEXT, or with ?hex= and two digits for each byte";

@@ -11,7 +11,6 @@ mod history;
 mod render;
 mod status;
 mod summary;
-mod text;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! styles and scripts run by a number that is new each time, and no others do.
 
 use super::status::Status;
-use super::text::html;
+use crate::text::html;
 
 const TEMPLATE: &str = include_str!("page.html");
 

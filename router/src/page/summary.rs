@@ -3,8 +3,8 @@
 //! Invariants: it is said to be healthy only if there is no problem; what is not known is said to be so.
 
 use super::status::{Figures, Listed, Operation, Router, Status};
-use super::text::{bytes, count, counted};
 use crate::service::problems::Problem;
+use crate::text::{bytes, count, counted};
 
 /// How the cluster is, in a sentence. `serving`: servers that are up. `silent`: those that have not reported yet.
 pub(super) fn headline(problems: &Listed<Problem>, serving: usize, silent: usize) -> String {

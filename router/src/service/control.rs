@@ -17,7 +17,8 @@ use super::{outcome_or_error, refused};
 use crate::monitor::Monitor;
 use crate::raft::RaftNode;
 use crate::state::{
-    Action, ClusterState, Confirmed, Node, OperationKind, Outcome, Registration, check_registration,
+    Action, ClusterState, Confirmed, Node, OperationKind, Outcome, Refusal, Registration,
+    check_registration,
 };
 
 /// How long a call waits for the other routers.
@@ -44,11 +45,17 @@ impl ControlService {
     /// Waits until an earlier run of the node is silent. An earlier run that goes on is the
     /// original, and the newcomer a copy of its data directory.
     async fn await_silence(&self, registration: &Registration) -> Result<(), ApiError> {
-        let node_id = registration.node_id;
+        let (node_id, address) = (registration.node_id, &registration.address);
         let state = self.raft.state();
         let known = state
             .read(|state| check_registration(state, registration))
+            .inspect_err(|refusal| {
+                if let Refusal::Precondition(reason) = refusal {
+                    self.monitor.refused(node_id, format!("{reason} (it runs at {address})"));
+                }
+            })
             .map_err(|refusal| refused(&refusal))?;
+        self.monitor.accepted(node_id);
         let newcomer = |known: &Node| known.boot_number != registration.boot_number;
         let Some(known) = known.filter(newcomer) else { return Ok(()) };
         let heard = || self.monitor.seen(node_id).map(|seen| seen.at);
@@ -103,7 +110,12 @@ impl Control for ControlService {
         let term = self.raft.term();
         self.monitor.serves(term);
         let response = self.raft.state().read(|state| {
-            let response = beat(state, &request, term)?;
+            let response = beat(state, &request, term).inspect_err(|error| {
+                // Others register again; a stranger beats on until its lease ends.
+                if request.cluster_id != state.cluster.cluster_id {
+                    self.monitor.refused(request.node_id, error.message.clone());
+                }
+            })?;
             self.monitor.heard(&request, state);
             Ok::<_, ApiError>(response)
         })?;

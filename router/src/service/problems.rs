@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::text::counted;
+
 /// Something that needs an operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -20,6 +22,16 @@ pub(crate) struct Problem {
 impl Problem {
     fn new(what: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { what: what.into(), advice: advice.into() }
+    }
+
+    /// The same with the reason why the missing server is refused, if it is.
+    pub(super) fn explained_by(self, refusal: Option<&str>) -> Self {
+        let Some(reason) = refusal else { return self };
+        let advice = format!(
+            "If that server is the one you want, mend what it is refused for. If not: {}",
+            self.advice
+        );
+        Self::new(format!("{}. A server is refused: {reason}", self.what), advice)
     }
 
     pub(super) fn router_failed(error: &str) -> Self {
@@ -46,8 +58,9 @@ impl Problem {
     }
 
     pub(super) fn removing(node_id: u64, shards: usize) -> Self {
+        let owned = counted(shards as u64, "shard");
         let what = format!(
-            "node {node_id} is being removed: its {shards} shards begin empty elsewhere once its last \
+            "node {node_id} is being removed: its {owned} will begin empty elsewhere once its last \
              lease has ended"
         );
         let advice = format!(
@@ -65,9 +78,9 @@ impl Problem {
     }
 
     pub(super) fn silent(node_id: u64, address: &str, silence: Duration, shards: usize) -> Self {
-        let seconds = silence.as_secs();
+        let (seconds, owned) = (silence.as_secs(), counted(shards as u64, "shard"));
         let what = format!(
-            "node {node_id} at {address} has sent no heartbeat for {seconds} s; it owns {shards} shards"
+            "node {node_id} at {address} has sent no heartbeat for {seconds} s; it owns {owned}"
         );
         let force = if shards == 0 { "" } else { " --force --accept-data-loss" };
         let advice = format!(

@@ -260,10 +260,15 @@ impl StatusView {
             let lost = self.routers().into_iter().filter(|router| !router.reachable);
             problems.extend(lost.map(|router| Problem::router_not_reached(router.router_id)));
         }
+        // They only explain why a server is missing: a stranger makes no cluster ill.
+        let refusals = self.monitor.refusals();
         self.state.read(|state| {
-            problems.extend(state.nodes.iter().filter_map(|node| self.node_problem(state, node)));
+            problems.extend(state.nodes.iter().filter_map(|node| {
+                self.node_problem(state, node, refusals.get(&node.node_id).map(String::as_str))
+            }));
             if has_leader && state.shards.is_empty() {
-                problems.push(Problem::no_server(&self.raft.own_address().grpc));
+                let problem = Problem::no_server(&self.raft.own_address().grpc);
+                problems.push(problem.explained_by(refusals.values().next().map(String::as_str)));
             }
         });
         problems
@@ -284,15 +289,22 @@ impl StatusView {
         })
     }
 
-    fn node_problem(&self, state: &ClusterState, node: &Node) -> Option<Problem> {
+    fn node_problem(
+        &self,
+        state: &ClusterState,
+        node: &Node,
+        refusal: Option<&str>,
+    ) -> Option<Problem> {
         let (node_id, address) = (node.node_id, node.address.as_str());
         let shards = state.shards.count_of_owner(node_id);
         match self.node_state(node) {
             v1::NodeState::Removed => None,
-            v1::NodeState::Removing => Some(Problem::removing(node_id, shards)),
+            v1::NodeState::Removing => {
+                Some(Problem::removing(node_id, shards).explained_by(refusal))
+            }
             v1::NodeState::Down => {
                 let silence = self.monitor.silence(node_id);
-                Some(Problem::silent(node_id, address, silence, shards))
+                Some(Problem::silent(node_id, address, silence, shards).explained_by(refusal))
             }
             _ => {
                 let engine = self.monitor.seen(node_id)?.engine_state;

@@ -4,12 +4,12 @@
 //! command line.
 
 /// The most characters of a text that a server or a user has chosen.
-const MOST: usize = 300;
+const MOST: usize = 500;
 /// The most bytes of a key that are shown.
 const KEY_BYTES: usize = 48;
 
 /// A key, as the command line shows it.
-pub(super) fn key(key: &[u8]) -> String {
+pub(crate) fn key(key: &[u8]) -> String {
     let shown = &key[..key.len().min(KEY_BYTES)];
     let dots = if key.len() > KEY_BYTES { ".." } else { "" };
     match std::str::from_utf8(shown) {
@@ -19,7 +19,7 @@ pub(super) fn key(key: &[u8]) -> String {
 }
 
 /// The keys of a shard, or of neighbours.
-pub(super) fn range(start: &[u8], end: &[u8]) -> String {
+pub(crate) fn range(start: &[u8], end: &[u8]) -> String {
     match (start.is_empty(), end.is_empty()) {
         (true, true) => "all keys".to_owned(),
         (true, false) => format!("keys below {}", key(end)),
@@ -29,7 +29,7 @@ pub(super) fn range(start: &[u8], end: &[u8]) -> String {
 }
 
 /// A text of somebody else, without its end if it is long.
-pub(super) fn cut(text: &str) -> String {
+pub(crate) fn cut(text: &str) -> String {
     match text.char_indices().nth(MOST) {
         Some((end, _)) => format!("{}..", &text[..end]),
         None => text.to_owned(),
@@ -37,7 +37,7 @@ pub(super) fn cut(text: &str) -> String {
 }
 
 /// A number, with its thousands apart.
-pub(super) fn count(number: u64) -> String {
+pub(crate) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
     for (at, digit) in digits.chars().enumerate() {
@@ -50,12 +50,12 @@ pub(super) fn count(number: u64) -> String {
 }
 
 /// A number with its noun, which takes an `s` if there is not one of it.
-pub(super) fn counted(number: u64, noun: &str) -> String {
+pub(crate) fn counted(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
 }
 
 /// A number of bytes.
-pub(super) fn bytes(bytes: u64) -> String {
+pub(crate) fn bytes(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if bytes < 1024 {
         return format!("{bytes} B");
@@ -70,7 +70,7 @@ pub(super) fn bytes(bytes: u64) -> String {
 }
 
 /// Text as a part of HTML, in an element or in an attribute.
-pub(super) fn html(text: &str) -> String {
+pub(crate) fn html(text: &str) -> String {
     let mut html = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
