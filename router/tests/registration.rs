@@ -267,3 +267,24 @@ async fn a_stranger_shows_in_the_status_only_of_a_router_without_servers() {
     let told = problems(&wiped).await;
     assert!(!told.contains("refused"), "{told}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn routers_that_were_set_back_neither_hear_a_server_nor_let_it_in() {
+    let router = TestRouter::start().await;
+    let mut server = TestServer::new(1);
+    server.register(&router).await.unwrap();
+    server.map_version += 1;
+    until("the refusal shows", async || {
+        let refused = server.heartbeat(&router).await.unwrap_err();
+        assert_eq!(refused.code(), Code::Unavailable, "its lease goes on");
+        problems(&router).await.contains("the routers only")
+    })
+    .await;
+
+    // The second start names a nonce that the routers have forgotten too.
+    for _ in 0..2 {
+        server.reboot();
+        let refused = server.register(&router).await.unwrap_err();
+        assert!(refused.message().contains("the routers only"), "{refused}");
+    }
+}

@@ -25,8 +25,14 @@ use crate::transfer::write_failure;
 /// What to do about a failure once servers have been ordered to turn away.
 const HALF_DONE: &str = "servers may serve nothing any more: run this again until it succeeds";
 
+const STEPS: &str = "\
+Servers serve nothing from this command until the new routers run. Stop all old routers and put their
+data directories aside; then start them with --recovered FILE. It is for one recovery: take the setting out
+when `vmemkv status` finds nothing wrong. More: docs/operations.md, Most routers lost.";
+
 /// Flags of `vmemkv router recover`.
 #[derive(Args, Clone, Debug)]
+#[command(after_help = STEPS)]
 pub struct RecoverArgs {
     /// All servers of the cluster; what one that is left out has is lost
     #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',', required = true)]
@@ -43,7 +49,8 @@ pub struct RecoverArgs {
 pub(super) async fn run(args: &RecoverArgs, context: &Context) -> Result {
     if args.out.exists() {
         let message = format!("{} exists: it is not written over", args.out.display());
-        return Err(Failure::usage(message));
+        let hint = "name a new file: one that routers have begun with is out of date";
+        return Err(Failure::usage(message).with_hint(hint));
     }
     let made = std::fs::File::create_new(&args.out).and_then(|_| std::fs::remove_file(&args.out));
     made.map_err(|error| write_failure(&args.out, &error).with_hint("nothing has changed"))?;

@@ -3,7 +3,8 @@
 //! Invariants: a lease is granted only after a quorum has confirmed, after the call arrived, that
 //! this router leads (a heartbeat by a read index, a registration by its own commit), and only to
 //! the incarnation that registered last; while a run of a node is heard, no other run with its id is
-//! let in, so that a copied data directory beside a running server gets no lease.
+//! let in, so that a copied data directory beside a running server gets no lease; routers that were
+//! set back give no lease to a server that knows a later map.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,20 +43,41 @@ impl ControlService {
         Self { raft, monitor, heartbeat_ms }
     }
 
+    /// Whether a server that has applied `map_version` may register; the node as it is known, if it is.
+    fn admit(
+        &self,
+        registration: &Registration,
+        map_version: u64,
+    ) -> Result<Option<Node>, ApiError> {
+        let Registration { node_id, cluster_id, generation, ref address, .. } = *registration;
+        let checked = self.raft.state().read(|state| {
+            let cluster = &state.cluster;
+            // First: routers that were set back would take the server's directory for the old copy.
+            if (cluster_id, generation) == (cluster.cluster_id, cluster.generation)
+                && let Some(reason) = cluster.about_forgotten_map(node_id, map_version)
+            {
+                return Err(Refusal::Precondition(reason));
+            }
+            check_registration(state, registration)
+        });
+        match &checked {
+            Ok(_) => self.monitor.accepted(node_id),
+            Err(Refusal::Precondition(reason)) => {
+                self.monitor.refused(node_id, format!("{reason} (it runs at {address})"));
+            }
+            Err(_) => {}
+        }
+        checked.map_err(|refusal| refused(&refusal))
+    }
+
     /// Waits until an earlier run of the node is silent. An earlier run that goes on is the
     /// original, and the newcomer a copy of its data directory.
-    async fn await_silence(&self, registration: &Registration) -> Result<(), ApiError> {
-        let (node_id, address) = (registration.node_id, &registration.address);
-        let state = self.raft.state();
-        let known = state
-            .read(|state| check_registration(state, registration))
-            .inspect_err(|refusal| {
-                if let Refusal::Precondition(reason) = refusal {
-                    self.monitor.refused(node_id, format!("{reason} (it runs at {address})"));
-                }
-            })
-            .map_err(|refusal| refused(&refusal))?;
-        self.monitor.accepted(node_id);
+    async fn await_silence(
+        &self,
+        registration: &Registration,
+        known: Option<Node>,
+    ) -> Result<(), ApiError> {
+        let node_id = registration.node_id;
         let newcomer = |known: &Node| known.boot_number != registration.boot_number;
         let Some(known) = known.filter(newcomer) else { return Ok(()) };
         let heard = || self.monitor.seen(node_id).map(|seen| seen.at);
@@ -88,7 +110,8 @@ impl Control for ControlService {
         let node_id = registration.node_id;
         self.raft.linearizable(PATIENCE).await?;
         self.monitor.serves(self.raft.term());
-        self.await_silence(&registration).await?;
+        let known = self.admit(&registration, seen_version)?;
+        self.await_silence(&registration, known).await?;
         let outcome = self.raft.propose(Action::RegisterNode(registration), PATIENCE).await?;
         let Outcome::Registered { incarnation, .. } = outcome_or_error(outcome)? else {
             return Err(ApiError::internal("a registration had no incarnation").into());
@@ -111,8 +134,8 @@ impl Control for ControlService {
         self.monitor.serves(term);
         let response = self.raft.state().read(|state| {
             let response = beat(state, &request, term).inspect_err(|error| {
-                // Others register again; a stranger beats on until its lease ends.
-                if request.cluster_id != state.cluster.cluster_id {
+                // On other errors it registers again.
+                if error.kind == ErrorKind::Unavailable {
                     self.monitor.refused(request.node_id, error.message.clone());
                 }
             })?;
@@ -235,6 +258,10 @@ fn check_run(state: &ClusterState, request: &internal::HeartbeatRequest) -> Resu
             "node {node_id} is at generation {generation}, the cluster at {}: register again",
             cluster.generation
         ));
+    }
+    if let Some(message) = cluster.about_forgotten_map(node_id, request.map_version) {
+        // As for a stranger: it serves on until its lease ends.
+        return Err(ApiError::new(ErrorKind::Unavailable, message));
     }
     let Some(node) = state.nodes.get(node_id) else {
         return refuse(format!("no node {node_id}: register first"));

@@ -233,7 +233,8 @@ pub fn check_registration(
     }
     if generation > cluster.generation {
         return refuse(format!(
-            "has seen generation {generation}, this router is at {}",
+            "has seen generation {generation}, this router is at {}: start new routers with the \
+             file of the last `vmemkv router recover`",
             cluster.generation
         ));
     }

@@ -41,6 +41,18 @@ impl Cluster {
         )
     }
 
+    /// What is wrong with the routers if a node of this cluster and generation has applied `map_version`.
+    /// Only behind a linearizable read: another state may simply lag.
+    pub(crate) fn about_forgotten_map(&self, node_id: u64, map_version: u64) -> Option<String> {
+        (map_version > self.map_version).then(|| {
+            format!(
+                "node {node_id} has map version {map_version}, the routers only {}: their data or their \
+                 `recovered` file is an old copy; see `vmemkv router recover --help`",
+                self.map_version
+            )
+        })
+    }
+
     /// An id that was never used.
     pub(super) fn allocate(&mut self) -> u64 {
         self.next_id += 1;

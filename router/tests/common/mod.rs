@@ -180,6 +180,7 @@ impl TestServer {
             address: self.address.clone(),
             labels: [("zone".to_owned(), "a".to_owned())].into(),
             capacity_bytes: 1 << 40,
+            map_version: self.map_version,
             version: "test".to_owned(),
             ..Default::default()
         };
