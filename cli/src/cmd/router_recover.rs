@@ -26,8 +26,8 @@ use crate::transfer::write_failure;
 const HALF_DONE: &str = "servers may serve nothing any more: run this again until it succeeds";
 
 const STEPS: &str = "\
-Servers serve nothing from this command until the new routers run. Stop all old routers and put their
-data directories aside; then start them with --recovered FILE. It is for one recovery: take the setting out
+Servers serve nothing from this command until the new routers run. Stop all old routers and put their \
+data directories aside; then start them with --recovered FILE. It is for one recovery: take the setting out \
 when `vmemkv status` finds nothing wrong. More: docs/operations.md, Most routers lost.";
 
 /// Flags of `vmemkv router recover`.
