@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::encode::{Body, Record};
-use super::reference::{SyncValues, no_values};
+use super::reference::no_values;
 use super::testing::{append, open, options, os_disk, replay, write};
 use super::{Replay, RequestId, inspect};
 use crate::error::ErrorKind;
@@ -201,22 +201,29 @@ fn c02_a_failed_write_or_sync_fails_everybody_for_good() {
 }
 
 /// Checks that four writers, each of which writes again once it is told, share nearly all their syncs.
-fn check_groups(sync_values: SyncValues, gather_us: u64) {
+/// Each takes `stagger_ms` longer for that than the one before.
+fn check_groups(sync_ms: u64, stagger_ms: u64, gather_us: u64) {
     const WRITERS: u64 = 4;
     const EACH: u64 = 100;
     let dir = tempfile::tempdir().unwrap();
     // In one segment: to begin one takes a sync too.
     let options = Options { wal_segment_bytes: 8 << 20, ..options() };
     let log = Replay::open(os_disk(&dir), &options, Lsn(0), Lsn(0)).unwrap();
-    let wal = log.start(&options, sync_values).unwrap();
+    // With fast syncs one writer makes dozens of groups while a busy machine holds up the others.
+    let slow = move |_: &dyn Fn() -> _| {
+        std::thread::sleep(Duration::from_millis(sync_ms));
+        Ok(())
+    };
+    let wal = &log.start(&options, Box::new(slow)).unwrap();
     let groups = || wal.stats().fsyncs;
     wal.gather(gather_us);
     let before = groups();
     std::thread::scope(|scope| {
-        for _ in 0..WRITERS {
-            scope.spawn(|| {
+        for writer in 0..WRITERS {
+            scope.spawn(move || {
                 for _ in 0..EACH {
-                    write(&wal, b"value").unwrap();
+                    write(wal, b"value").unwrap();
+                    std::thread::sleep(Duration::from_millis(writer * stagger_ms));
                 }
             });
         }
@@ -228,17 +235,13 @@ fn check_groups(sync_values: SyncValues, gather_us: u64) {
 
 #[test]
 fn on_a_full_disk_those_who_write_at_once_gather_in_one_group() {
-    // Longer than any of them needs to come again.
-    check_groups(no_values(), 20_000);
+    // The last one comes later than a sync takes, which is all that a disk with room waits.
+    check_groups(6, 5, 500_000);
 }
 
 #[test]
 fn writers_stay_together() {
-    let slow = |_: &dyn Fn() -> _| {
-        std::thread::sleep(Duration::from_millis(20));
-        Ok(())
-    };
-    check_groups(Box::new(slow), 0);
+    check_groups(20, 0, 0);
 }
 
 #[test]
