@@ -138,7 +138,7 @@ def node():
         ),
         graph("Calls refused or stopped", "reqps", *((rate(f"rpc_{why}_total", NODE), why) for why in refused)),
         graph("State of the engine", "none", (of_node("engine_state"), "{{state}}")),
-        graph("Jobs that an operator has started", "none", (of_node("job_running"), "{{job}}")),
+        graph("Jobs that an operator has started", "none", (of_node("job_running"), "{{kind}}")),
         graph(
             "Disk",
             "bytes",

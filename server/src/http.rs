@@ -106,7 +106,7 @@ async fn metrics(Shared(node): Shared<Arc<Node>>) -> String {
     text.push_str("# HELP vmemkv_job_running 1 while a job runs that an operator has started.\n");
     text.push_str("# TYPE vmemkv_job_running gauge\n");
     for (name, runs) in node.operator_jobs.list() {
-        let _ = writeln!(text, "vmemkv_job_running{{job=\"{name}\"}} {}", u64::from(runs));
+        let _ = writeln!(text, "vmemkv_job_running{{kind=\"{name}\"}} {}", u64::from(runs));
     }
     if let Ok(engine) = engine {
         engine_metrics::write(&engine.stats(), &mut text);

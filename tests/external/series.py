@@ -8,6 +8,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 PROTO = pathlib.Path(__file__).resolve().parents[2] / "proto/proto"
 TIMEOUT_S = 60
+# Prometheus, its operator and the chart put these on every series, and rename ours of the same name.
+TARGET_LABELS = {"job", "instance", "namespace", "pod", "service", "container", "endpoint", "release"}
 
 
 def api_methods():
@@ -27,6 +29,8 @@ def series(address):
     with opener.open(f"http://{address}/metrics", timeout=TIMEOUT_S) as page:
         text = page.read().decode()
     samples = [sample for family in text_string_to_metric_families(text) for sample in family.samples]
+    clashing = {sample.name for sample in samples if TARGET_LABELS & sample.labels.keys()}
+    assert not clashing, f"{clashing}: a label is one of {TARGET_LABELS}"
     by_method = {sample.labels["method"] for sample in samples if "method" in sample.labels}
     others = {(sample.name, *sorted(sample.labels.items())) for sample in samples if "method" not in sample.labels}
     return others, by_method

@@ -200,7 +200,7 @@ async fn a_verification_reads_as_slowly_as_asked_and_ends_with_its_caller() {
     let mut leaves = admin.clone();
     let for_hours = v1::VerifyRequest { bytes_per_second: 1 };
     let call = tokio::spawn(async move { leaves.verify(for_hours).await });
-    let running = "vmemkv_job_running{job=\"verify\"}";
+    let running = "vmemkv_job_running{kind=\"verify\"}";
     eventually(async || fixture.metric(running).await == 1).await;
     assert_eq!(error(admin.verify(for_hours).await).kind, ErrorKind::Aborted);
     call.abort();
