@@ -7,6 +7,7 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ServerReflectionRequest, ServiceResponse};
+use vmemkv_proto::internal::v1::{HeartbeatRequest, ShardLoad};
 use vmemkv_proto::v1;
 use vmemkv_proto::v1::admin_client::AdminClient;
 use vmemkv_router::{Config, Router, StartOptions};
@@ -65,8 +66,28 @@ async fn nodes_and_shards_come_in_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_not_healthy_while_a_server_knows_of_damage() {
+    let (router, server) = with_shards("62").await;
+    for damaged in [true, false] {
+        let heartbeat = HeartbeatRequest {
+            node_id: 1,
+            incarnation: server.incarnation,
+            cluster_id: server.cluster_id,
+            generation: server.generation,
+            engine_state: "healthy".to_owned(),
+            damaged,
+            ..Default::default()
+        };
+        router.control().heartbeat(heartbeat).await.unwrap();
+        let status = router.admin().get_cluster_status(v1::GetClusterStatusRequest {}).await;
+        let status = status.unwrap().into_inner();
+        let is_told = status.problems.iter().any(|problem| problem.contains("node verify 1"));
+        assert_eq!((status.healthy, is_told), (!damaged, damaged), "{status:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn loads_and_figures_are_as_reported() {
-    use vmemkv_proto::internal::v1::{HeartbeatRequest, ShardLoad};
     let (router, server) = with_shards("62").await;
     let map = router.locate("a", 0).await.shard.unwrap();
     let load = ShardLoad {

@@ -11,6 +11,7 @@
 mod acknowledger;
 mod clock;
 mod config;
+mod damage;
 mod disk_usage;
 mod engine_error;
 mod engine_metrics;

@@ -19,6 +19,7 @@ use vmemkv_trace::{CallLog, SetLogFilter};
 use crate::acknowledger::Acknowledger;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::damage::Damage;
 use crate::engine_error::{self, Effect};
 use crate::io_pool::{self, IoPool};
 use crate::metrics::Metrics;
@@ -57,6 +58,8 @@ pub(crate) struct Node {
     pub(crate) throttles: Throttles,
     /// Which jobs of operators run.
     pub(crate) operator_jobs: Arc<OperatorJobs>,
+    /// Whether reads or verifications have met damage.
+    pub(crate) damage: Damage,
     /// Counters.
     pub(crate) metrics: Metrics,
     /// Which calls were slow or failed.
@@ -101,6 +104,7 @@ impl Node {
             rates,
             throttles: Throttles::default(),
             operator_jobs: Arc::default(),
+            damage: Damage::default(),
             metrics: Metrics::new(),
             call_log: CallLog::new(slow_ms, method_paths(), Caller::address),
             stopping: CancellationToken::new(),

@@ -274,6 +274,7 @@ impl Member {
                     latency_p99_us: latency.p99_us,
                     index_bytes: stats.index.memory_bytes,
                     index_budget_bytes: stats.index.budget_bytes,
+                    damaged: node.damage.is_known(stats.counters.corrupt_reads),
                 };
                 Ok((request, next))
             })

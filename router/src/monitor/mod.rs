@@ -56,6 +56,7 @@ pub(crate) struct Seen {
     pub(crate) index_bytes: u64,
     pub(crate) index_budget_bytes: u64,
     pub(crate) engine_state: String,
+    pub(crate) damaged: bool,
     /// Shards above their size limit.
     pub(crate) candidates: Vec<internal::SplitCandidate>,
     pub(crate) latency: Latency,
@@ -149,6 +150,7 @@ impl Monitor {
             index_bytes: heartbeat.index_bytes,
             index_budget_bytes: heartbeat.index_budget_bytes,
             engine_state: heartbeat.engine_state.clone(),
+            damaged: heartbeat.damaged,
             candidates: candidates(heartbeat),
             latency: Latency { p50_us: heartbeat.latency_p50_us, p99_us: heartbeat.latency_p99_us },
         };

@@ -114,6 +114,15 @@ impl Problem {
         Self::new(format!("node {node_id} at {address} is {engine_state}"), advice)
     }
 
+    pub(super) fn damaged(node_id: u64, address: &str) -> Self {
+        let what = format!(
+            "node {node_id} at {address} has damaged data, which `vmemkv node verify {node_id}` lists"
+        );
+        let advice = "Write the keys that it names again, or delete them, and replace the drive. This \
+                      is shown until a verification finds nothing.";
+        Self::new(what, advice)
+    }
+
     pub(super) fn router_not_reached(router_id: u64) -> Self {
         let advice = format!(
             "Start it again, or look at the network between the routers. If it is lost for good: vmemkv \

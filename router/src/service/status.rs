@@ -9,7 +9,7 @@ use vmemkv_proto::v1;
 
 use super::problems::Problem;
 use crate::local_state::LocalState;
-use crate::monitor::{HEALTHY, Latency, Load, Monitor};
+use crate::monitor::{HEALTHY, Latency, Load, Monitor, Seen};
 use crate::operations::{Driver, unix_ms};
 use crate::raft::RaftNode;
 use crate::state::{ClusterState, Node, NodeState, Operation, OperationKind, Shard};
@@ -307,11 +307,12 @@ impl StatusView {
                 Some(Problem::silent(node_id, address, silence, shards).explained_by(refusal))
             }
             _ => {
-                let engine = self.monitor.seen(node_id)?.engine_state;
+                let Seen { engine_state: engine, damaged, .. } = self.monitor.seen(node_id)?;
                 let ill = !engine.is_empty() && engine != HEALTHY;
                 let stuck =
                     || Some(Problem::stuck_drain(node_id, &self.drain_hindrance(state, node)?));
-                ill.then(|| Problem::ill(node_id, address, &engine)).or_else(stuck)
+                let damage = || damaged.then(|| Problem::damaged(node_id, address));
+                ill.then(|| Problem::ill(node_id, address, &engine)).or_else(stuck).or_else(damage)
             }
         }
     }

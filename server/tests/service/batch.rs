@@ -1,16 +1,14 @@
 //! BatchGet and BatchPut: order, parts, errors of single keys, limits.
 
-use std::os::unix::fs::FileExt as _;
-
 use bytes::Bytes;
 use prost::Message as _;
 use vmemkv_proto::v1;
-use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::v1::node_admin_client::NodeAdminClient;
 use vmemkv_proto::v1::{batch_get_result, batch_operation, batch_put_result};
 use vmemkv_proto::{ApiError, ErrorKind};
 use vmemkv_server::Server;
 
+use crate::damage::{self, DAMAGED, VALUE_BYTES};
 use crate::fake_router::FakeRouter;
 use crate::harness::{Fixture, channel, config, error, fill, put_operation, ready, value};
 
@@ -336,27 +334,7 @@ async fn a_frame_waits_for_disk_space_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn values_from_the_disk_and_from_memory_keep_their_order_and_damage_fails_alone() {
-    const VALUE_BYTES: usize = 20_000;
-    const DAMAGED: u8 = 77;
-    let Fixture { router, server, dir } = Fixture::start().await;
-    fill(&mut KvClient::new(channel(&server).await), "k", 200, VALUE_BYTES).await;
-    server.shutdown().await.unwrap();
-    let mut damaged = 0;
-    for entry in std::fs::read_dir(dir.path().join("data/t2")).unwrap() {
-        let path = entry.unwrap().path();
-        let file = std::fs::File::options().write(true).open(&path).unwrap();
-        let bytes = std::fs::read(&path).unwrap();
-        if let Some(line) = bytes.chunks(64).position(|line| line == [DAMAGED; 64]) {
-            file.write_all_at(&[0], 64 * line as u64).unwrap();
-            damaged += 1;
-        }
-        file.sync_all().unwrap();
-        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
-    }
-    assert_eq!(damaged, 1);
-    let server = Server::start(config(dir.path(), &router)).await.unwrap();
-    ready(&server).await;
-    let fixture = Fixture { router, server, dir };
+    let fixture = damage::fixture().await;
     let name = |number: u8| format!("k{number:05}");
     // A scan finds the damage even on a file system that keeps everything in memory.
     let scan = v1::ScanRequest { start: name(DAMAGED).into(), limit: 1, ..Default::default() };

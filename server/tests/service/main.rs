@@ -10,6 +10,7 @@ mod buffers;
 mod catch_up;
 mod connections;
 mod cut_proxy;
+mod damage;
 mod deadline;
 mod fake_router;
 mod field_faults;

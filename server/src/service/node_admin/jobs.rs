@@ -135,8 +135,11 @@ impl Jobs {
         let outcome = self
             .run(running, move |engine| {
                 let cancelled = || gone.load(Ordering::Relaxed) || node.stopping.is_cancelled();
+                let corrupt_reads = engine.stats().counters.corrupt_reads;
                 let report = engine.verify_slowly(bytes_per_second, &cancelled);
-                if report.is_err() && gone.load(Ordering::Relaxed) {
+                if let Ok(report) = &report {
+                    node.damage.verified(corrupt_reads, report.problems.len());
+                } else if gone.load(Ordering::Relaxed) {
                     Metrics::count(&node.metrics.stopped_by_caller);
                 }
                 report
