@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use openraft::raft::{VoteRequest, VoteResponse};
 use tempfile::TempDir;
 use vmemkv_proto::{ApiError, ErrorKind};
 
 use super::RouterAddress;
 use super::test_member::{PATIENCE, TestMember, group_of_three, leader_of, until};
+use super::types::Vote;
 
 async fn add(leader: &TestMember, raft: &str) -> Result<u64, ApiError> {
     let address = RouterAddress { raft: raft.to_owned(), ..RouterAddress::default() };
@@ -107,6 +109,60 @@ async fn a_leader_removes_itself_and_the_others_go_on() {
         member.stop().await;
     }
     drop(dirs);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_of_two_that_fails_while_it_removes_itself_lets_the_other_lead() {
+    for restarts in [false, true] {
+        let (mut dirs, mut members) = group_of_three().await;
+        let at = leader_of(&members).await;
+        let (mut leaver, dir) = (members.remove(at), dirs.remove(at));
+        let (heir, third) = (members.remove(0), members.remove(0));
+        leaver.node.remove_member(third.node.id()).await.unwrap();
+        third.stop().await;
+        assert!(leaver.register(1).await);
+
+        let (node, id, term) = (leaver.node.clone(), leaver.node.id(), leaver.node.term());
+        heir.ways.cut_before_it_votes_alone(heir.node.id());
+        let removal = tokio::spawn(async move { node.remove_member(id).await });
+        until("the other stands", || heir.ways.is_cut() && heir.node.term() > term).await;
+        if restarts {
+            let listen = leaver.address.raft.clone();
+            leaver.stop().await;
+            leaver = TestMember::start(dir.path(), &listen).await;
+        }
+        heir.ways.mend();
+
+        until("the other leads", || heir.node.leads()).await;
+        assert!(heir.register(2).await);
+        heir.knows(1).await;
+        assert_eq!(removal.await.unwrap().unwrap_err().kind, ErrorKind::Unavailable);
+        heir.node.remove_member(id).await.unwrap();
+        leaver.stop().await;
+        assert!(heir.register(3).await);
+        heir.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_several_voters_gets_no_vote_with_a_shorter_log() {
+    let (_dirs, mut members) = group_of_three().await;
+    let follower = members.remove((leader_of(&members).await + 1) % 3);
+    let (node, candidate) = (&follower.node, members[0].node.id());
+    let term = node.term();
+    for member in members {
+        member.stop().await;
+    }
+    until("its leader's lease has ended", || node.term() > term).await;
+    let ask = async |last_log_id| {
+        let request = VoteRequest::new(Vote::new(term + 1_000, candidate), last_log_id);
+        let answer = node.vote(&serde_json::to_vec(&request).unwrap()).await.unwrap();
+        serde_json::from_slice::<Result<VoteResponse<u64>, ()>>(&answer).unwrap().unwrap()
+    };
+    let refusal = ask(None).await;
+    assert!(!refusal.vote_granted);
+    assert!(ask(refusal.last_log_id).await.vote_granted);
+    follower.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

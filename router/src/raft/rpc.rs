@@ -3,7 +3,7 @@
 //! Invariants: at most one snapshot is received at a time, of at most [`MAX_SNAPSHOT_BYTES`]; a part
 //! that does not follow the one before it starts nothing and is refused.
 
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use vmemkv_proto::check::invalid;
@@ -41,7 +41,25 @@ impl RaftNode {
     /// Gives or refuses a vote.
     pub(crate) async fn vote(&self, payload: &[u8]) -> Result<Vec<u8>, ApiError> {
         let request: VoteRequest<u64> = decode(payload)?;
-        encode(&self.raft().vote(request).await)
+        let mut answer = self.raft().vote(request.clone()).await;
+        // A leader of two whose own removal has not reached the other cannot be elected, and has the longer
+        // log: without this nobody would lead again. See decision 0081.
+        if let Ok(VoteResponse { last_log_id, .. }) = answer
+            && last_log_id > request.last_log_id
+            && self.is_only_voter(request.vote.leader_id().voted_for()).await
+        {
+            answer = self.raft().vote(VoteRequest { last_log_id, ..request }).await;
+        }
+        encode(&answer)
+    }
+
+    /// Whether nobody else votes by the last membership in this log. Then nothing in this log has been or
+    /// will be committed without the candidate having it.
+    async fn is_only_voter(&self, candidate: Option<u64>) -> bool {
+        let asked = self.raft().with_raft_state(move |state| {
+            candidate.is_some_and(|id| state.membership_state.effective().voter_ids().eq([id]))
+        });
+        asked.await.unwrap_or(false)
     }
 
     /// Takes a part of a snapshot, and installs it with the last one.

@@ -16,6 +16,8 @@ use crate::service::raft::RaftService;
 pub(super) struct Ways {
     /// The member that is cut off; 0: none.
     cut_off: Arc<AtomicU64>,
+    /// Whoever sends this member the entry which makes it the only voter is cut off; 0: none.
+    heir: Arc<AtomicU64>,
 }
 
 impl Ways {
@@ -23,8 +25,24 @@ impl Ways {
         self.cut_off.store(id, Ordering::SeqCst);
     }
 
+    pub(super) fn cut_before_it_votes_alone(&self, id: u64) {
+        self.heir.store(id, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_cut(&self) -> bool {
+        self.cut_off.load(Ordering::SeqCst) != 0
+    }
+
     pub(super) fn mend(&self) {
+        self.heir.store(0, Ordering::SeqCst);
         self.cut_off.store(0, Ordering::SeqCst);
+    }
+
+    fn look_at(&self, request: &internal::AppendEntriesRequest) {
+        let entry = format!(r#""configs":[[{}]]"#, self.heir.load(Ordering::SeqCst));
+        if String::from_utf8_lossy(&request.payload).contains(&entry) {
+            self.cut_off(request.sender_id);
+        }
     }
 
     fn pass(&self, sender: u64, target: u64) -> Result<(), Status> {
@@ -48,6 +66,7 @@ impl Raft for Link {
         &self,
         request: Request<internal::AppendEntriesRequest>,
     ) -> Result<Response<internal::AppendEntriesResponse>, Status> {
+        self.ways.look_at(request.get_ref());
         self.ways.pass(request.get_ref().sender_id, request.get_ref().target_id)?;
         self.raft.append_entries(request).await
     }
