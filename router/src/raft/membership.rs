@@ -150,6 +150,14 @@ impl RaftNode {
             )));
         }
         if id == own {
+            // Should it fail halfway, it would neither stand nor vote: see decision 0081.
+            let voters = rest.len() + 1;
+            if rest.len() > 1 && there <= voters / 2 {
+                return Err(precondition(format!(
+                    "router {id} leads, and only {there} others of the {voters} routers answer: start \
+                     or remove those first that do not"
+                )));
+            }
             // It leads no longer once it does not vote: both steps in one, which would remove
             // routers that learn too.
             if let Some(learns) = members.iter().find(|member| !member.voter) {

@@ -38,6 +38,8 @@ async fn a_router_is_replaced_by_adding_first_and_removing_after() {
     let known = members[0].node.members();
     let known = known.iter().find(|member| member.id == new_id).unwrap();
     assert!(known.voter && known.address == new.address, "{known:?}");
+    let refused = members[0].node.remove_member(members[0].node.id()).await.unwrap_err();
+    assert!(refused.to_string().contains("only 2 others of the 4"), "{refused}");
     members[0].node.remove_member(lost_id).await.unwrap();
     let gone = members[0].node.remove_member(lost_id).await.unwrap_err();
     assert_eq!(gone.kind, ErrorKind::NotFound, "{gone}");

@@ -10,7 +10,7 @@ use vmemkv_proto::check::invalid;
 use vmemkv_proto::{ApiError, ErrorKind};
 
 use super::node::RaftNode;
-use super::types::{Snapshot, SnapshotMeta, TypeConfig, Vote};
+use super::types::{LogId, Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 /// The largest snapshot that is received.
 const MAX_SNAPSHOT_BYTES: usize = 1 << 30;
@@ -46,18 +46,17 @@ impl RaftNode {
         // log: without this nobody would lead again. See decision 0081.
         if let Ok(VoteResponse { last_log_id, .. }) = answer
             && last_log_id > request.last_log_id
-            && self.is_only_voter(request.vote.leader_id().voted_for()).await
+            && self.excuses(request.clone()).await
         {
             answer = self.raft().vote(VoteRequest { last_log_id, ..request }).await;
         }
         encode(&answer)
     }
 
-    /// Whether nobody else votes by the last membership in this log. Then nothing in this log has been or
-    /// will be committed without the candidate having it.
-    async fn is_only_voter(&self, candidate: Option<u64>) -> bool {
+    async fn excuses(&self, request: VoteRequest<u64>) -> bool {
         let asked = self.raft().with_raft_state(move |state| {
-            candidate.is_some_and(|id| state.membership_state.effective().voter_ids().eq([id]))
+            let voters: Vec<u64> = state.membership_state.effective().voter_ids().collect();
+            may_have_shorter_log(&request, &voters, state.committed)
         });
         asked.await.unwrap_or(false)
     }
@@ -103,10 +102,36 @@ impl RaftNode {
     }
 }
 
+/// Nothing is committed without the only voter. If it lacks something that is, its disk was set back.
+fn may_have_shorter_log(
+    request: &VoteRequest<u64>,
+    voters: &[u64],
+    committed: Option<LogId>,
+) -> bool {
+    request.vote.leader_id().voted_for().is_some_and(|candidate| voters == [candidate])
+        && request.last_log_id >= committed
+}
+
 fn decode<T: serde::de::DeserializeOwned>(payload: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(payload).map_err(|error| invalid("payload", &error.to_string()))
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, ApiError> {
     serde_json::to_vec(value).map_err(|error| ApiError::internal(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_only_voter_may_have_a_shorter_log_and_not_below_what_is_committed() {
+        let at = |index| Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), index));
+        let request = VoteRequest::new(Vote::new(5, 2), at(7));
+        assert!(may_have_shorter_log(&request, &[2], at(7)));
+        assert!(!may_have_shorter_log(&request, &[2], at(8)));
+        for voters in [&[][..], &[1], &[1, 2], &[2, 3]] {
+            assert!(!may_have_shorter_log(&request, voters, at(7)), "{voters:?}");
+        }
+    }
 }

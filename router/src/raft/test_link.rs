@@ -34,13 +34,14 @@ impl Ways {
     }
 
     pub(super) fn mend(&self) {
-        self.heir.store(0, Ordering::SeqCst);
         self.cut_off.store(0, Ordering::SeqCst);
     }
 
     fn look_at(&self, request: &internal::AppendEntriesRequest) {
         let entry = format!(r#""configs":[[{}]]"#, self.heir.load(Ordering::SeqCst));
-        if String::from_utf8_lossy(&request.payload).contains(&entry) {
+        if String::from_utf8_lossy(&request.payload).contains(&entry)
+            && self.heir.swap(0, Ordering::SeqCst) != 0
+        {
             self.cut_off(request.sender_id);
         }
     }

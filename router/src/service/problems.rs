@@ -118,8 +118,9 @@ impl Problem {
         let what = format!(
             "node {node_id} at {address} has damaged data, which `vmemkv node verify {node_id}` lists"
         );
-        let advice = "Write the keys that it names again, or delete them, and replace the drive. This \
-                      is shown until a verification finds nothing.";
+        let advice = "Write the keys that it names again, or delete them. Then drain the server and \
+                      replace its drive: with a damaged log or index file it may not start again. \
+                      This is shown until a verification finds nothing.";
         Self::new(what, advice)
     }
 
