@@ -206,7 +206,7 @@ impl From<ApiError> for Failure {
             Code::ResourceExhausted => {
                 "`vmemkv node stats` shows disk and memory; free some, or retry later"
             }
-            Code::DataLoss => "the server's log names the file; run `vmemkv node verify`",
+            Code::DataLoss => "`vmemkv node verify` lists all that is damaged",
             Code::Unauthenticated if error.message.contains("certificate") => {
                 "give --cert and --key"
             }

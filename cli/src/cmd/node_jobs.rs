@@ -195,6 +195,8 @@ pub(super) async fn verify(args: &VerifyArgs, context: &Context) -> Result {
             lines.join("\n")
         },
     )?;
+    let hint = "write the keys named above again, or delete them, and verify once more; then drain \
+                the server and replace its drive";
     match found.problems.len() {
         0 => Ok(()),
         problems => Err(Failure::failed(format!(
@@ -202,7 +204,8 @@ pub(super) async fn verify(args: &VerifyArgs, context: &Context) -> Result {
             node.node_id,
             node.address,
             count_text(problems, "problem")
-        ))),
+        ))
+        .with_hint(hint)),
     }
 }
 

@@ -147,6 +147,10 @@ impl Jobs {
             .await;
         drop(guard);
         let (report, took) = outcome?;
+        if !report.problems.is_empty() {
+            // Not the problems themselves: they name keys.
+            tracing::error!(problems = report.problems.len(), "a verification has found damage");
+        }
         let problems = report.problems.into_iter().take(PROBLEMS_MAX).map(cut).collect();
         Ok(v1::VerifyResponse {
             problems,
