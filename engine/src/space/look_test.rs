@@ -10,7 +10,7 @@ use crate::api::{Condition, Continue, DefragmentOptions};
 use crate::core::Core;
 use crate::error::{ErrorKind, Result};
 use crate::io::OsDisk;
-use crate::io::testing::{FaultDisk, Operation, scratch_dir};
+use crate::io::testing::{Fault, FaultDisk, Operation, scratch_dir};
 use crate::jobs::Scheduler;
 use crate::options::Options;
 use crate::recovery;
@@ -125,15 +125,18 @@ fn defragment_hands_large_copies_to_the_device_at_once_only_when_space_is_short(
             core.delete(&key, &Condition::None).unwrap();
         }
         core.checkpoint().unwrap();
-        let before = disk.count(Operation::BeginWriteBack);
-        // Again and again: each look at the disk finds room.
+        // Of values only: the log hands over its zeros whenever its flusher gets to it.
+        disk.inject(Fault::new(&[Operation::BeginWriteBack], libc::EIO).in_path("t2/"));
+        // Again and again: each look at the disk decides anew.
         let control = |_| {
             core.space.is_short.store(is_short, Ordering::Relaxed);
             Continue::Yes
         };
-        let report = core.defragment(&DefragmentOptions::default(), &control).unwrap();
-        assert!(report.bytes_moved > 1 << 20, "{report:?}");
-        disk.count(Operation::BeginWriteBack) > before
+        match core.defragment(&DefragmentOptions::default(), &control) {
+            Ok(report) => assert!(report.bytes_moved > 1 << 20, "{report:?}"),
+            Err(error) => assert_eq!(disk.failed(), 1, "{error}"),
+        }
+        disk.failed() > 0
     };
     assert_eq!([false, true].map(handed_over), [false, true]);
 }
