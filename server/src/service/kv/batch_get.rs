@@ -303,7 +303,6 @@ impl FrameReader {
             self.send().await?;
             self.flushed = Instant::now();
         }
-        self.caller.check()?;
         // Small values wait together; of large ones only a few are held.
         let window = (ANSWER_TARGET_BYTES / self.largest_bytes.max(1)).clamp(1, WINDOW_MAX);
         let is_later = |place: &usize| matches!(waiting[*place], Read::Later);
@@ -311,7 +310,7 @@ impl FrameReader {
         let (node, engine) = (&self.caller.node, &self.engine);
         let connection = self.caller.holding.connection();
         let read = |place: &usize| read::read(node, connection, engine, &keys[*place]);
-        let all = join_all(places.iter().map(read)).await;
+        let all = self.caller.while_wanted(&self.out, join_all(places.iter().map(read))).await?;
         for (place, found) in places.into_iter().zip(all) {
             if let Ok(Some(value)) = &found {
                 self.largest_bytes = self.largest_bytes.max(value.len());
@@ -355,7 +354,30 @@ fn keys_of_turn(keys: usize, bytes: usize, most_bytes: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use vmemkv_engine::io::OsDisk;
+    use vmemkv_engine::io::testing::Operation;
+    use vmemkv_engine::{Condition, Options};
+
+    use super::super::scan_test::{given_up, node};
     use super::*;
+    use crate::gate::GateDisk;
+
+    #[tokio::test]
+    async fn a_frame_that_is_given_up_waits_no_longer_for_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = GateDisk::new(Arc::new(OsDisk::new(dir.path())));
+        let node = node(Engine::open_on(disk.clone(), Options::for_tests()).unwrap());
+        let _sync = disk.close(Operation::Sync, "wal/");
+        node.engine().unwrap().put(b"k", b"v", &Condition::None).unwrap();
+        given_up(&node, |caller| {
+            let frame = v1::BatchGetRequest { keys: vec!["k".into()], ..Default::default() };
+            let (out, answers) = tokio::sync::mpsc::channel(1);
+            let reader = FrameReader::new(caller, &frame, out, Arc::new(1.into())).unwrap();
+            tokio::spawn(reader.run(frame, node.ownership.admit().unwrap(), 1));
+            answers
+        })
+        .await;
+    }
 
     #[test]
     fn a_turn_has_the_keys_that_there_is_room_for() {

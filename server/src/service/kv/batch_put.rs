@@ -68,7 +68,12 @@ pub(super) async fn begin(
     first_portion: usize,
     out: Out,
 ) -> Result<impl Future<Output = ()> + Send + 'static, Stop> {
-    let applied = apply_frame(&caller, frame, first_portion, out).await?;
+    // Not by its deadline, as reads: a caller who listens is told what a job that has begun comes to.
+    let applied = tokio::select! {
+        biased;
+        applied = apply_frame(&caller, frame, first_portion, out.clone()) => applied?,
+        () = out.closed() => return Err(Stop::Gone),
+    };
     Ok(finish(caller, applied))
 }
 

@@ -1,7 +1,8 @@
 //! Whoever waits for the answer of a call, and the reasons to stop working for it.
 //!
-//! Invariant: work for a stream stops between two parts once its caller has gone, its deadline has
-//! passed or the server ends; each of the first two is counted.
+//! Invariants: work for a stream stops between two parts once its caller has gone, its deadline has
+//! passed or the server ends; each of the first two is counted. Work that waits for a thread leaves with its caller: the call has
+//! given back its place, so nothing else would bound how many wait.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -97,6 +98,19 @@ impl Caller {
             biased;
             waited = self.unless_stopped(wait) => Ok(waited?),
             () = out.closed() => Err(Stop::Gone),
+        }
+    }
+
+    /// The same for a read, which a shutdown lets finish.
+    pub(super) async fn while_wanted<T, R>(
+        &self,
+        out: &Sender<T>,
+        read: impl Future<Output = R>,
+    ) -> Result<R, Stop> {
+        tokio::select! {
+            biased;
+            () = out.closed() => Err(Stop::Gone),
+            read = self.in_time(read) => Ok(read?),
         }
     }
 

@@ -5,7 +5,6 @@
 //! admitted anew; `covered_to` of each message is where a caller may go on.
 
 use std::num::NonZeroU64;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::mpsc::{self, Permit, Sender};
@@ -102,7 +101,7 @@ impl ScanRun {
         out: &Sender<Result<T, Status>>,
         message: impl Fn(ScanPart) -> T,
     ) -> Result<(), Stop> {
-        let (mut timed, node) = (None, Arc::clone(&self.caller.node));
+        let (mut timed, caller) = (None, self.caller.clone());
         loop {
             let mut permit = self.room(out).await?;
             // Not before: the first place may be that of a slow reader's other scans.
@@ -110,14 +109,14 @@ impl ScanRun {
             let (chunk, expiries, done) = if self.rest.is_empty() {
                 (ScanChunk::default(), Vec::new(), true)
             } else {
-                self.next_chunk().await?
+                caller.while_wanted(out, self.next_chunk()).await??
             };
             timed.answered();
             let mut part = Vec::new();
             let mut bytes = 0;
             for ((key, value), expiry_ms) in chunk.entries.into_iter().zip(expiries) {
                 let size = key.len() + value.len() + ENTRY_OVERHEAD_BYTES;
-                let turns = node.rates.frame(&std::iter::once(&key[..]));
+                let turns = caller.node.rates.frame(&std::iter::once(&key[..]));
                 if !part.is_empty() && (bytes + size > ANSWER_TARGET_BYTES || !turns.are_now()) {
                     let entries = std::mem::take(&mut part);
                     let covered_to = self.behind(&entries);
@@ -129,7 +128,7 @@ impl ScanRun {
                 if turns.are_now() {
                     turns.wait().await;
                 } else {
-                    self.caller.while_listening(out, turns.wait()).await?;
+                    caller.while_listening(out, turns.wait()).await?;
                 }
                 bytes += size;
                 part.push(v1::Entry { key: key.into(), value: value.into(), expiry_ms });

@@ -1,13 +1,16 @@
-//! Scans, checksums and frames that nobody waits for any more.
+//! Scans, watches, checksums and frames that nobody waits for any more.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc as threads};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::poll;
 use http::HeaderMap;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tonic::{Code, Status};
 use vmemkv_engine::{Condition, Engine, Options};
 use vmemkv_proto::convert::Scan;
 use vmemkv_proto::{ErrorKind, v1};
@@ -15,7 +18,7 @@ use vmemkv_secure::Access;
 
 use super::caller::{Caller, Stop};
 use super::scan::ScanRun;
-use super::{batch_put, checksum};
+use super::{batch_put, checksum, scan, watch};
 use crate::clock::ManualClock;
 use crate::config::Config;
 use crate::io_pool::Class;
@@ -77,6 +80,38 @@ pub(super) fn waiting(node: &Arc<Node>, timeout: &str) -> Caller {
     Caller { node: Arc::clone(node), deadline, access, holding }
 }
 
+/// Expects a stream that cannot go on to end with its deadline, and another one with its caller.
+pub(super) async fn given_up<T: std::fmt::Debug>(
+    node: &Arc<Node>,
+    begin: impl Fn(Caller) -> mpsc::Receiver<Result<T, Status>>,
+) {
+    let patience = Duration::from_secs(20);
+    let mut late = begin(waiting(node, "200m"));
+    let last = timeout(patience, late.recv()).await.expect("it outlives its deadline");
+    assert_eq!(last.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
+
+    let gone = || node.metrics.stopped_by_caller.load(Ordering::Relaxed);
+    let (before, mut left) = (gone(), begin(waiting(node, "1H")));
+    assert!(timeout(Duration::from_millis(50), left.recv()).await.is_err(), "it has not waited");
+    drop(left);
+    let ended = async {
+        while gone() == before {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(patience, ended).await.expect("it outlives its caller");
+}
+
+#[tokio::test]
+async fn a_scan_or_watch_that_is_given_up_waits_no_longer_for_a_thread() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(Engine::open(dir.path(), Options::for_tests()).unwrap());
+    let _others = occupy(&node, Class::Read).await;
+    let (all, changes) = (v1::ScanRequest::default, v1::WatchRequest::default);
+    given_up(&node, |caller| scan::serve(caller, all()).unwrap().into_inner()).await;
+    given_up(&node, |caller| watch::serve(caller, changes()).unwrap().into_inner()).await;
+}
+
 /// Field fault 43: the caller has gone after a millisecond, without a word, and the server reads on. Nobody
 /// takes what this scan reads, so that only the deadline can end it.
 #[tokio::test]
@@ -93,7 +128,7 @@ async fn ff43_a_deadline_of_a_millisecond_ends_a_long_scan() {
     let (out, mut parts) = mpsc::channel(1);
     let mut run = ScanRun::new(caller, scan);
     let ended = run.deliver(&out, |part| part.entries.len());
-    let ended = tokio::time::timeout(Duration::from_secs(60), ended).await.unwrap();
+    let ended = timeout(Duration::from_secs(60), ended).await.unwrap();
     let Err(Stop::Failed(error)) = ended else { panic!("{ended:?}") };
     assert_eq!(error.kind, ErrorKind::DeadlineExceeded);
     assert_eq!(node.metrics.stopped_by_deadline.load(Ordering::Relaxed), 1);
@@ -139,12 +174,14 @@ async fn a_frame_that_is_given_up_while_it_waits_for_a_thread_is_not_applied() {
         let frame = v1::BatchPutRequest { atomic, ..puts(1) };
         let mut begun = pin!(batch_put::begin(caller.clone(), frame, 1, out));
         assert!(poll!(&mut begun).is_pending());
-        match leaves {
-            true => answers.close(),
-            false => caller.deadline.passed().await,
+        if leaves {
+            answers.close();
+            assert!(matches!(poll!(begun), Poll::Ready(Err(Stop::Gone))), "atomic: {atomic}");
+        } else {
+            caller.deadline.passed().await;
+            drop(others);
+            assert!(begun.await.is_err(), "atomic: {atomic}");
         }
-        drop(others);
-        assert!(begun.await.is_err(), "atomic: {atomic}, leaves: {leaves}");
         assert_eq!(node.engine().unwrap().stats().counters.puts, 0);
     }
 }

@@ -66,11 +66,12 @@ pub(super) fn serve(
     let work = {
         let out = out.clone();
         async move {
-            let Err(stop) = run.follow(&out, from).await;
+            let caller = run.caller.clone();
+            let Err(stop) = caller.while_wanted(&out, run.follow(&out, from)).await.flatten();
             match stop {
-                Stop::Gone => run.caller.count_gone(),
+                Stop::Gone => caller.count_gone(),
                 Stop::Failed(error) => {
-                    last_word.send(Err(refused(&run.caller.node, &error)));
+                    last_word.send(Err(refused(&caller.node, &error)));
                 }
             }
         }
@@ -127,7 +128,7 @@ impl Run {
                 if is_quiet {
                     sleep(REST).await;
                 }
-                self.wait(out).await?;
+                self.wait().await?;
             }
         }
     }
@@ -287,7 +288,7 @@ impl Run {
     }
 
     /// Waits until the shard has changed, or for a while.
-    async fn wait(&self, out: &Out) -> Result<(), Stop> {
+    async fn wait(&self) -> Result<(), Stop> {
         let engine: Arc<Engine> = self.caller.node.engine()?;
         let (done, changed) = oneshot::channel();
         let done = Box::new(move |outcome: vmemkv_engine::Result<()>| {
@@ -305,15 +306,9 @@ impl Run {
                 std::future::pending::<()>().await;
             }
         };
-        let woken = async {
-            tokio::select! {
-                () = out.closed() => Err(Stop::Gone),
-                _ = timeout(BOOKMARK, changed) => Ok(()),
-            }
-        };
-        let woken = self.caller.unless_stopped(woken).await?;
+        let woken = self.caller.unless_stopped(timeout(BOOKMARK, changed)).await;
         drop(wait);
-        woken
+        Ok(woken.map(drop)?)
     }
 }
 
