@@ -2,8 +2,8 @@
 //!
 //! Owns the connections. Invariants: an address is resolved anew for every new connection; a
 //! connection that failed or ended is not handed out again; who waits for a connection that cannot be made
-//! learns so together with the others; nodes that nobody has asked for lately are forgotten; watches, which stay,
-//! and scans, which may not be read, leave room on their connection for the calls that are on it.
+//! learns so together with the others; nodes that nobody has asked for lately are forgotten; no call waits for a stream
+//! of its connection behind others, which may stay for as long as their callers like.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,11 +28,13 @@ const KEEPALIVE: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Room for a thousand answers that nobody reads, so that they do not stall the others on their connection.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
-/// Watches that begin on a connection; later ones and calls get another one. Servers take a thousand streams of a
+/// Calls that are under way on a connection; further ones take the next. Servers take a thousand streams of a
 /// connection at once, and more wait there without a word.
-const WATCHES: usize = 256;
-/// Scans and watches that are open on a connection at a time, in the same way.
 const STREAMS: usize = 768;
+/// Connections to a node for calls that find the usual ones full. They stay, so that a high load costs no handshakes.
+const SPARES: usize = 8;
+/// Watches that begin on a connection; then it is left to them.
+const WATCHES: usize = 256;
 /// A connection is not replaced for its silence before this age: each call with a deadline too short for its answer would
 /// make all others wait for a handshake.
 const MIN_AGE: Duration = Duration::from_secs(1);
@@ -56,6 +58,7 @@ struct Shared {
 #[derive(Debug)]
 struct Node {
     address: String,
+    /// The usual ones, then [`SPARES`].
     slots: Vec<Slot>,
     next: AtomicUsize,
     last_used: Mutex<Instant>,
@@ -78,8 +81,8 @@ struct SlotState {
     made: Option<Instant>,
     /// How many watches have begun on it.
     watches: usize,
-    /// How many scans are open on it.
-    scans: usize,
+    /// Each [`Seat`] on it has a clone.
+    seats: Arc<()>,
     /// See [`Connection::keeps_key_order`].
     keeps_key_order: bool,
     /// Counts connections made and attempts that failed.
@@ -88,13 +91,20 @@ struct SlotState {
     failure: Option<Error>,
 }
 
-/// A connection that was handed out.
+/// One call's part of a connection.
+#[derive(Clone, Debug)]
+struct Seat {
+    channel: Channel,
+    generation: u64,
+    taken: Arc<()>,
+}
+
+/// A connection that was handed out. Keep it until the call has ended: so long it counts among the [`STREAMS`].
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     node: Arc<Node>,
     slot: usize,
-    generation: u64,
-    channel: Channel,
+    seat: Seat,
     /// When it was asked for.
     asked: Instant,
 }
@@ -115,16 +125,28 @@ impl ChannelPool {
     pub(crate) async fn get(&self, address: &str, deadline: Deadline) -> Result<Connection> {
         let asked = Instant::now();
         let node = self.node(address, asked);
-        let slot = node.next.fetch_add(1, Ordering::Relaxed) % node.slots.len();
-        let (channel, generation) = match node.slots[slot].current() {
-            Ok(current) => current,
-            Err(seen) => {
-                let connecting = self.connect(&node, slot, seen);
-                let connected = deadline.read("connect", connecting).await;
-                connected.map_err(|error| error.context(address))?
+        let turn = node.next.fetch_add(1, Ordering::Relaxed) % self.shared.connections_per_node;
+        let mut full = 0;
+        loop {
+            let slot = (turn + full) % node.slots.len();
+            let seat = match node.slots[slot].current() {
+                Ok(seat) => seat,
+                Err(seen) => {
+                    let connecting = self.connect(&node, slot, seen);
+                    let connected = deadline.read("connect", connecting).await;
+                    connected.map_err(|error| error.context(address))?
+                }
+            };
+            if !seat.is_excess() {
+                return Ok(Connection { node, slot, seat, asked });
             }
-        };
-        Ok(Connection { node, slot, generation, channel, asked })
+            if full + 1 < node.slots.len() {
+                full += 1;
+            } else {
+                // The last one is left to its calls, and a new one takes its place.
+                node.slots[slot].retire(seat.generation);
+            }
+        }
     }
 
     fn node(&self, address: &str, now: Instant) -> Arc<Node> {
@@ -136,7 +158,9 @@ impl ChannelPool {
         nodes.retain(|_, node| now.duration_since(*node.last_used.lock()) < IDLE);
         let node = Arc::new(Node {
             address: address.to_owned(),
-            slots: (0..self.shared.connections_per_node).map(|_| Slot::default()).collect(),
+            slots: (0..self.shared.connections_per_node + SPARES)
+                .map(|_| Slot::default())
+                .collect(),
             next: AtomicUsize::new(0),
             last_used: Mutex::new(now),
             lasting: OnceLock::new(),
@@ -146,12 +170,12 @@ impl ChannelPool {
     }
 
     /// Makes a connection, or waits for the one who does; `seen` is the generation that had none.
-    async fn connect(&self, node: &Arc<Node>, slot: usize, seen: u64) -> Result<(Channel, u64)> {
+    async fn connect(&self, node: &Arc<Node>, slot: usize, seen: u64) -> Result<Seat> {
         let alone = Arc::clone(&node.slots[slot].connecting).lock_owned().await;
         {
             let state = node.slots[slot].state.lock();
             match (&state.channel, &state.failure) {
-                (Some(channel), _) => return Ok((channel.clone(), state.generation)),
+                (Some(channel), _) => return Ok(state.seat(channel.clone())),
                 // Somebody has tried since.
                 (None, Some(failure)) if state.generation > seen => return Err(failure.clone()),
                 _ => {}
@@ -201,18 +225,18 @@ impl ChannelPool {
 }
 
 impl Slot {
-    /// Notes how an attempt has ended; the connection with its generation.
-    fn keep(&self, made: Result<Channel>) -> Result<(Channel, u64)> {
+    /// Notes how an attempt has ended.
+    fn keep(&self, made: Result<Channel>) -> Result<Seat> {
         let mut state = self.state.lock();
         state.generation += 1;
         match made {
             Ok(channel) => {
                 state.channel = Some(channel.clone());
                 state.made = Some(Instant::now());
-                (state.watches, state.scans) = (0, 0);
+                (state.watches, state.seats) = (0, Arc::default());
                 state.keeps_key_order = false;
                 state.failure = None;
-                Ok((channel, state.generation))
+                Ok(state.seat(channel))
             }
             Err(error) => {
                 state.failure = Some(error.clone());
@@ -221,11 +245,33 @@ impl Slot {
         }
     }
 
-    /// The connection, or the generation that has none.
-    fn current(&self) -> Result<(Channel, u64), u64> {
+    /// Nobody gets the connection of this generation any more.
+    fn retire(&self, generation: u64) {
+        let mut state = self.state.lock();
+        if state.generation == generation {
+            state.channel = None;
+            state.failure = None;
+        }
+    }
+
+    /// A seat on the connection, or the generation that has none.
+    fn current(&self) -> Result<Seat, u64> {
         let mut state = self.state.lock();
         state.channel.take_if(|channel| channel.has_ended());
-        state.channel.clone().map(|channel| (channel, state.generation)).ok_or(state.generation)
+        state.channel.clone().map(|channel| state.seat(channel)).ok_or(state.generation)
+    }
+}
+
+impl SlotState {
+    fn seat(&self, channel: Channel) -> Seat {
+        Seat { channel, generation: self.generation, taken: Arc::clone(&self.seats) }
+    }
+}
+
+impl Seat {
+    /// Whether it is one too many. One clone is the slot's.
+    fn is_excess(&self) -> bool {
+        Arc::strong_count(&self.taken) > STREAMS + 1
     }
 }
 
@@ -233,36 +279,32 @@ impl Connection {
     /// The same for a call, whose trace goes along.
     pub(crate) fn for_call(mut self, call: &Call) -> Self {
         if let Some(headers) = call.headers() {
-            self.channel = self.channel.with_headers(Arc::clone(headers));
+            self.seat.channel = self.seat.channel.with_headers(Arc::clone(headers));
         }
         self
     }
 
     /// The channel, for generated clients.
     pub(crate) fn channel(&self) -> Channel {
-        self.channel.clone()
+        self.seat.channel.clone()
     }
 
     /// It has failed, or says nothing: nobody gets it any more.
     pub(crate) fn broken(&self) {
-        let mut state = self.node.slots[self.slot].state.lock();
-        if state.generation == self.generation {
-            state.channel = None;
-            state.failure = None;
-        }
+        self.node.slots[self.slot].retire(self.seat.generation);
     }
 
     /// Whether the process at its other end has said that it [keeps the order of a key's writes](vmemkv_proto::key_order).
     /// Not a matter of the address: another release may be started there.
     pub(crate) fn keeps_key_order(&self) -> bool {
         let state = self.node.slots[self.slot].state.lock();
-        state.generation == self.generation && state.keeps_key_order
+        state.generation == self.seat.generation && state.keeps_key_order
     }
 
     /// What its last answer to a frame of writes has said of that.
     pub(crate) fn note_key_order(&self, is_kept: bool) {
         let mut state = self.node.slots[self.slot].state.lock();
-        if state.generation == self.generation {
+        if state.generation == self.seat.generation {
             state.keeps_key_order = is_kept;
         }
     }
@@ -270,7 +312,7 @@ impl Connection {
     /// A watch begins on it, and may stay for ever.
     pub(crate) fn is_watched(&self) {
         let mut state = self.node.slots[self.slot].state.lock();
-        if state.generation == self.generation {
+        if state.generation == self.seat.generation {
             state.watches += 1;
             if state.watches >= WATCHES {
                 state.channel = None;
@@ -278,41 +320,16 @@ impl Connection {
         }
     }
 
-    /// A scan begins on it, and ends when the answer is dropped.
-    pub(crate) fn scans(&self) -> OpenScan {
-        let mut state = self.node.slots[self.slot].state.lock();
-        if state.generation == self.generation {
-            state.scans += 1;
-            if state.watches + state.scans >= STREAMS {
-                state.channel = None;
-            }
-        }
-        OpenScan(self.clone())
-    }
-
     /// It says nothing, and the node's others may not either: nobody gets one any more that is older than this
     /// call, and than [`MIN_AGE`].
     pub(crate) fn silent(&self) {
         for (index, slot) in self.node.slots.iter().enumerate() {
             let mut state = slot.state.lock();
-            let is_own = index == self.slot && state.generation == self.generation;
+            let is_own = index == self.slot && state.generation == self.seat.generation;
             let made = state.made.filter(|made| is_own || *made <= self.asked);
             if made.is_some_and(|made| made.elapsed() >= MIN_AGE) {
                 state.channel = None;
             }
-        }
-    }
-}
-
-/// A scan that is open on a connection.
-#[derive(Debug)]
-pub(crate) struct OpenScan(Connection);
-
-impl Drop for OpenScan {
-    fn drop(&mut self) {
-        let mut state = self.0.node.slots[self.0.slot].state.lock();
-        if state.generation == self.0.generation {
-            state.scans = state.scans.saturating_sub(1);
         }
     }
 }

@@ -1,5 +1,8 @@
 //! Who shares a connection with whom.
 
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use vmemkv_proto::v1::{self, kv_client::KvClient};
@@ -31,30 +34,40 @@ async fn callers_with_little_time_do_not_cost_a_connection_each() {
     let get = async || pool.get(&address, Deadline::none()).await.unwrap();
     let first = get().await;
     first.silent();
-    assert_eq!(get().await.generation, first.generation);
+    assert_eq!(get().await.seat.generation, first.seat.generation);
     tokio::time::sleep(Duration::from_secs(1)).await;
     first.silent();
-    assert_eq!(get().await.generation, first.generation + 1);
+    assert_eq!(get().await.seat.generation, first.seat.generation + 1);
 }
 
 #[tokio::test]
-async fn scans_that_nobody_reads_leave_room_for_calls() {
+async fn calls_that_find_a_connection_full_take_spares_which_stay() {
     let address = mute_server().await;
     let pool = ChannelPool::new(&Config { connections_per_node: 1, ..Config::default() });
-    let get = async || pool.get(&address, Deadline::within(CONNECT_TIMEOUT)).await.unwrap();
-    let first = get().await;
-    let mut open: Vec<_> = (1..STREAMS).map(|_| first.scans()).collect();
-    assert_eq!(get().await.generation, first.generation);
-    // One that has ended does not count.
-    open.pop();
-    open.push(first.scans());
-    assert_eq!(get().await.generation, first.generation);
-    open.push(first.scans());
-    let second = get().await;
-    assert_eq!(second.generation, first.generation + 1);
-    // Of another connection.
-    drop(open);
-    assert_eq!(second.node.slots[0].state.lock().scans, 0);
+    // All at once: they wait for the same connection to be made.
+    let calls = async |count| {
+        let calls = (0..count).map(|_| pool.get(&address, Deadline::none()));
+        try_join_all(calls).await.unwrap()
+    };
+    let on = |calls: Vec<Connection>| {
+        let mut counts = BTreeMap::new();
+        for call in calls {
+            *counts.entry((call.slot, call.seat.generation)).or_insert(0) += 1;
+        }
+        counts.into_iter().collect::<Vec<_>>()
+    };
+    for _ in 0..2 {
+        let found = on(calls(STREAMS + 100).await);
+        assert_eq!(found.iter().map(|(on, _)| *on).collect::<Vec<_>>(), [(0, 1), (1, 1)]);
+        assert!(found.iter().all(|(_, count)| *count <= STREAMS), "{found:?}");
+    }
+    assert_eq!(on(calls(STREAMS).await), [((0, 1), STREAMS)]);
+
+    let mut all = Vec::new();
+    for _ in 0..(1 + SPARES) * STREAMS {
+        all.extend(calls(1).await);
+    }
+    assert_eq!(on(calls(1).await), [((SPARES, 2), 1)]);
 }
 
 #[tokio::test]
@@ -83,12 +96,12 @@ async fn a_call_on_a_connection_that_has_ended_may_be_made_again_on_another() {
     let (old, far) = tokio::join!(pool.get(&address, Deadline::none()), accept());
     let old = old.unwrap();
     drop(far);
-    while !old.channel.has_ended() {
+    while !old.seat.channel.has_ended() {
         tokio::task::yield_now().await;
     }
     let status = KvClient::new(old.channel()).put(v1::PutRequest::default()).await.unwrap_err();
     let failure = Failure::of_status(&status, true);
     assert!(failure.may_retry(true) && !failure.error().is_unknown(), "{failure:?}");
     let (new, _far) = tokio::join!(pool.get(&address, Deadline::none()), accept());
-    assert_eq!(new.unwrap().generation, old.generation + 1);
+    assert_eq!(new.unwrap().seat.generation, old.seat.generation + 1);
 }

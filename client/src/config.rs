@@ -106,7 +106,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Connections to each node; 2 if not set, at least 1.
+    /// Connections to each node; 2 if not set, at least 1. More are made while each has hundreds of calls under way.
     #[must_use]
     pub fn connections_per_node(mut self, connections: usize) -> Self {
         self.config.connections_per_node = connections.max(1);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tonic::Status;
 use vmemkv_client::{ApiError, Client, DeleteOptions, ErrorKind, Operation, Outcome, PutOptions};
 
-use crate::fake::{Fake, Farewell, Fault};
+use crate::fake::{Fake, Farewell, Fault, MAX_STREAMS, until};
 
 async fn one() -> (Fake, Client) {
     let fake = Fake::start(1, true).await;
@@ -178,4 +178,27 @@ async fn nobody_at_the_address() {
     let fake = Fake::start(1, true).await;
     let both = Client::connect(["127.0.0.1:1", fake.router.as_str()]).await.unwrap();
     both.put("k", "v").await.unwrap();
+}
+
+/// At a router, they would be another caller's.
+#[tokio::test]
+async fn calls_that_take_long_leave_room_for_a_write() {
+    for method in ["checksum", "batch_get"] {
+        let fake = Fake::start(1, false).await;
+        let builder = Client::builder().address(fake.router.as_str()).connections_per_node(1);
+        let client = builder.deadline(Duration::from_secs(600)).connect().await.unwrap();
+        let (count, mut slow) = (MAX_STREAMS as usize + 20, tokio::task::JoinSet::new());
+        for _ in 0..count {
+            fake.fault(method, Fault::Hang);
+            let client = client.clone();
+            slow.spawn(async move {
+                match method {
+                    "checksum" => drop(client.checksum("a".."b").await),
+                    _ => drop(client.batch_get(["k"]).await),
+                }
+            });
+        }
+        until(|| fake.calls(method) == count).await;
+        client.put("k", "v").await.unwrap();
+    }
 }

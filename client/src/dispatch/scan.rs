@@ -21,7 +21,7 @@ use super::core::Core;
 use super::failure::Failure;
 use super::plan::Plan;
 use super::position::Position;
-use crate::channel_pool::{Connection, OpenScan};
+use crate::channel_pool::Connection;
 use crate::deadline::Deadline;
 use crate::error::{Error, Result};
 use crate::limited;
@@ -93,8 +93,6 @@ struct Open {
     asked: KeyRange,
     connection: Connection,
     answers: Streaming<v1::ScanResponse>,
-    /// Nobody may ever read the rest.
-    _open: OpenScan,
     /// It has covered something.
     useful: bool,
 }
@@ -150,7 +148,6 @@ impl Run {
 
     async fn ask(&self, route: &Arc<Route>, asked: KeyRange) -> Result<Open, Failure> {
         let connection = self.plan.connect(route).await?;
-        let open = connection.scans();
         let (start, end) = asked.clone().into_wire();
         let request = v1::ScanRequest {
             start,
@@ -170,7 +167,6 @@ impl Run {
                 asked,
                 connection,
                 answers: answer.into_inner(),
-                _open: open,
                 useful: false,
             }),
             Some(Err(status)) => {

@@ -32,8 +32,8 @@ pub use self::kv::FakeKv;
 pub use self::router::FakeRouter;
 pub use self::state::{Fate, Fault, State};
 
-/// Streams that a server takes of one connection at once. More wait, as with real ones, which take more.
-pub const MAX_STREAMS: u32 = 300;
+/// Streams that a server takes of one connection at once. More wait, as with real ones.
+pub const MAX_STREAMS: u32 = 1024;
 
 /// The cluster; dropping it ends it.
 pub struct Fake {
