@@ -8,6 +8,7 @@
 //! held is free once it has ended; bytes are in the shared counts before they are in the call's, from where another thread may
 //! give them back at once. But for that all atomics are relaxed: counts that order nothing.
 
+mod prepared;
 mod request;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Extensions, Request};
 use vmemkv_proto::{ApiError, ErrorKind};
 
+pub use self::prepared::Prepared;
 use self::request::HeldRequest;
 use crate::guard::{Caller, Load};
 

@@ -57,7 +57,7 @@ mod wire;
 pub use access::Access;
 #[cfg(feature = "tokens")]
 pub use auth::{AuthError, AuthSettings, new_token, sha256_of};
-pub use buffers::{Buffers, Held, Holding};
+pub use buffers::{Buffers, Held, Holding, Prepared};
 pub use call_places::{CallPlace, CallPlaces};
 pub use channel::Channel;
 pub use connection::Connection;

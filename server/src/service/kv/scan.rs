@@ -175,9 +175,11 @@ impl ScanRun {
             let (chunk, expiries) = scanned.map_err(|error| read::failed(&caller.node, &error))?;
             caller.node.ownership.require_lease()?;
             let bytes = chunk.entries.iter().map(|(key, value)| key.len() + value.len());
-            caller.holding.hold_answer(bytes.sum()).map(|()| (chunk, expiries, limit))
+            let prepared = caller.holding.prepare_answer(bytes.sum());
+            prepared.map(|prepared| (chunk, expiries, limit, prepared))
         };
-        let (chunk, expiries, limit) = node.pool.run(Class::Read, job).await??;
+        let (chunk, expiries, limit, prepared) = node.pool.run(Class::Read, job).await??;
+        prepared.hand_over();
         let count = chunk.entries.len() as u64;
         self.left = self.left.map(|left| left.saturating_sub(count));
         let range_done = chunk.done && count < limit || self.covers_rest(&chunk.covered_to);

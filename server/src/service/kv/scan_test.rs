@@ -177,11 +177,14 @@ async fn a_frame_that_is_given_up_while_it_waits_for_a_thread_is_not_applied() {
         if leaves {
             answers.close();
             assert!(matches!(poll!(begun), Poll::Ready(Err(Stop::Gone))), "atomic: {atomic}");
+            drop(others);
         } else {
             caller.deadline.passed().await;
             drop(others);
             assert!(begun.await.is_err(), "atomic: {atomic}");
         }
+        // Whatever had a thread or waited for one has ended then.
+        drop(occupy(&node, Class::Write).await);
         assert_eq!(node.engine().unwrap().stats().counters.puts, 0);
     }
 }

@@ -266,9 +266,9 @@ impl Run {
 
     async fn send(&mut self, out: &Out, events: Vec<v1::WatchEvent>) -> Result<(), Stop> {
         let answer = v1::WatchResponse { events, token: self.at.encode() };
-        let (holding, bytes) = (&self.caller.holding, prost::Message::encoded_len(&answer));
-        holding.hold_answer(bytes)?;
-        self.room(out).await.inspect_err(|_| holding.forgo_answer(bytes))?.send(Ok(answer));
+        let prepared = self.caller.holding.prepare_answer(prost::Message::encoded_len(&answer))?;
+        self.room(out).await?.send(Ok(answer));
+        prepared.hand_over();
         (self.told, self.since) = (self.at.clone(), Instant::now());
         Ok(())
     }
