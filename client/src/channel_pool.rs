@@ -33,7 +33,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 const STREAMS: usize = 768;
 /// Connections to a node for calls that find the usual ones full. They stay, so that a high load costs no handshakes.
 const SPARES: usize = 8;
-/// Watches that begin on a connection; then it is left to them.
+/// Watches that begin on a connection; then it is left to them. Fewer than [`STREAMS`], since each gets its own copy of a
+/// change out of the connection's share of the server's buffers.
 const WATCHES: usize = 256;
 /// A connection is not replaced for its silence before this age: each call with a deadline too short for its answer would
 /// make all others wait for a handshake.

@@ -71,6 +71,17 @@ async fn calls_that_find_a_connection_full_take_spares_which_stay() {
 }
 
 #[tokio::test]
+async fn a_connection_with_many_watches_is_left_to_them() {
+    let address = mute_server().await;
+    let pool = ChannelPool::new(&Config { connections_per_node: 1, ..Config::default() });
+    for watch in 0..=WATCHES {
+        let connection = pool.get(&address, Deadline::none()).await.unwrap();
+        assert_eq!(connection.seat.generation, if watch < WATCHES { 1 } else { 2 });
+        connection.is_watched();
+    }
+}
+
+#[tokio::test]
 async fn callers_with_little_time_share_one_attempt() {
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = port.local_addr().unwrap().to_string();
