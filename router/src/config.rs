@@ -91,7 +91,7 @@ pub struct Config {
     /// Serve `grpc.health.v1.Health`. The probes of the HTTP port answer in any case.
     pub health: bool,
     /// Most calls under way at the gRPC port; beyond it they get RESOURCE_EXHAUSTED. Single calls, streams of batches,
-    /// watches with scans, and calls of operators and servers each count for themselves.
+    /// watches with scans and checksums, and calls of operators and servers each count for themselves.
     pub max_concurrent_calls: usize,
     /// Most memory for requests that are being passed on and for answers that their callers have not read, in bytes; a
     /// connection beyond its share gets RESOURCE_EXHAUSTED. Not set: a 16th of the memory limit, and at least 512 MiB.

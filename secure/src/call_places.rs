@@ -49,7 +49,7 @@ enum Kind {
     Single,
     /// They stay open between their frames.
     Batches,
-    /// Watches wait for changes, and scans for whoever reads them.
+    /// Watches wait for changes, scans for whoever reads them, and checksums for each other.
     Lasting,
     /// Watches of health, and probes beyond the places of their connection: they need no token.
     Anonymous,
@@ -110,6 +110,7 @@ impl Kind {
             Some(method) if method.starts_with("Watch") || method.ends_with("Scan") => {
                 Self::Lasting
             }
+            Some("Checksum") => Self::Lasting,
             Some("BatchGet" | "BatchPut") => Self::Batches,
             Some(_) => Self::Single,
             None if path.starts_with("/vmemkv.") => Self::Cluster,
@@ -122,7 +123,7 @@ impl Kind {
         match self {
             Self::Single => "single calls",
             Self::Batches => "streams of batches",
-            Self::Lasting => "watches and scans",
+            Self::Lasting => "watches, scans and checksums",
             Self::Anonymous => "calls about health",
             Self::Reflection => "streams of reflection",
             Self::Cluster => "calls of operators and peers",
@@ -157,6 +158,14 @@ mod tests {
         assert_eq!(are_shed(), [true; 6]);
         drop(held);
         assert_eq!(are_shed(), [false; 6]);
+    }
+
+    #[test]
+    fn checksums_keep_out_no_single_call() {
+        let places = CallPlaces::new(1);
+        let _held = places.take(&call("/vmemkv.v1.Kv/Checksum")).unwrap();
+        places.take(&call("/vmemkv.v1.Kv/Get")).unwrap();
+        places.take(&call("/vmemkv.v1.Kv/Scan")).unwrap_err();
     }
 
     #[test]

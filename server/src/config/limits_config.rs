@@ -14,7 +14,7 @@ use crate::rates::PrefixRate;
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsConfig {
     /// Most calls under way in the process; beyond it they get RESOURCE_EXHAUSTED. Single calls, streams of batches,
-    /// watches with scans, and calls of operators and peers each count for themselves.
+    /// watches with scans and checksums, and calls of operators and peers each count for themselves.
     pub max_concurrent_calls: usize,
     /// Most memory of requests that are not done and of answers that nobody has read, bytes; one connection gets up to a
     /// third of it. Not set: a 16th of the memory that the process may take, and 256 MiB at least.
