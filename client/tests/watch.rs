@@ -123,9 +123,7 @@ async fn watches_leave_room_for_each_other_and_for_calls() {
     let fake = Fake::start(1, false).await;
     let builder = Client::builder().address(fake.router.as_str()).connections_per_node(1);
     let client = builder.connect().await.unwrap();
-    let mut watches = Vec::new();
-    for _ in 0..MAX_STREAMS + 20 {
-        watches.push(client.watch("a".."b").await.unwrap());
-    }
+    let watches = (0..MAX_STREAMS + 20).map(|_| client.watch("a".."b"));
+    let _watches = futures::future::try_join_all(watches).await.unwrap();
     assert_eq!(client.get("k").await.unwrap(), None);
 }
