@@ -15,6 +15,8 @@ use tonic::codegen::http::{Extensions, Request, Response};
 use tonic::transport::server::TcpConnectInfo;
 use tower::{Layer, Service};
 
+#[cfg(feature = "tokens")]
+use crate::admitted::{Admitted, Revocation};
 use crate::call_places::ProbePlaces;
 use crate::prompt::Prompt;
 
@@ -42,6 +44,8 @@ pub struct Load {
     pub last_cold_read: AtomicU64,
     /// A call that needs a token has been let in, with one or at a port that asks for none.
     pub(crate) is_known: AtomicBool,
+    #[cfg(feature = "tokens")]
+    pub(crate) admitted: Admitted,
     pub(crate) probes: ProbePlaces,
 }
 
@@ -51,11 +55,14 @@ impl Caller {
         extensions.get::<Self>()?.tcp.remote_addr()
     }
 
-    /// From now on the connection of a request keeps its [place](crate::places).
+    /// From now on the connection of a request keeps its [place](crate::places), as long as its `token` is good.
     #[cfg(feature = "tokens")]
-    pub(crate) fn becomes_known(extensions: &Extensions) {
+    pub(crate) fn becomes_known(extensions: &Extensions, token: Option<&Revocation>) {
         if let Some(caller) = extensions.get::<Self>() {
             caller.load.is_known.store(true, Ordering::Relaxed);
+            if let Some(token) = token {
+                caller.load.admitted.note(token);
+            }
         }
     }
 }

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
+use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +27,8 @@ const HEAD_BYTES: usize = 64 << 10;
 /// What a connection of HTTP/2 gets: requests at a time, and time from the first on.
 const HTTP2_STREAMS: u32 = 4;
 const HTTP2_TIME: Duration = Duration::from_secs(5);
+/// How long the first request may take, with TLS. The answers to pings of HTTP/2 would pass for [use](crate::quiet).
+const FIRST_REQUEST_TIME: Duration = Duration::from_secs(30);
 
 /// Serves until `stopping` is cancelled and the requests under way are answered. Dropped, it ends them at once.
 pub async fn serve_http(
@@ -52,16 +55,18 @@ pub async fn serve_http(
 }
 
 async fn serve_one(connection: Connection, pages: Router, stopping: CancellationToken) {
-    let (pages, speaks_http2) = (TowerToHyperService::new(pages), CancellationToken::new());
+    let (pages, version) = (TowerToHyperService::new(pages), SetOnce::new());
     let service = service_fn(|request: Request<Incoming>| {
-        if request.version() == Version::HTTP_2 {
-            speaks_http2.cancel();
-        }
+        // That of the first request is that of all.
+        let _ = version.set(request.version());
         pages.call(request)
     });
     let is_over = async {
-        speaks_http2.cancelled().await;
-        tokio::time::sleep(HTTP2_TIME).await;
+        match tokio::time::timeout(FIRST_REQUEST_TIME, version.wait()).await {
+            Ok(&Version::HTTP_2) => tokio::time::sleep(HTTP2_TIME).await,
+            Ok(_) => std::future::pending().await,
+            Err(_) => {}
+        }
     };
     let mut http = Builder::new(TokioExecutor::new());
     http.http1().max_buf_size(HEAD_BYTES);
@@ -77,5 +82,39 @@ async fn serve_one(connection: Connection, pages: Router, stopping: Cancellation
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "an HTTP connection has failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    /// Whether a caller is served for ten minutes who says `first`, and then `again` and again.
+    async fn stays(first: &[u8], again: &[u8]) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut caller = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let connection = Wire::default().accept(Door::Http, listener.accept().await.unwrap().0);
+        caller.set_nodelay(true).unwrap();
+        caller.write_all(first).await.unwrap();
+        let says = async {
+            for _ in 0..60 {
+                caller.write_all(again).await.unwrap();
+                tokio::time::sleep(Duration::from_secs(10)).await;
+            }
+        };
+        tokio::select! {
+            () = serve_one(connection, Router::new(), CancellationToken::new()) => false,
+            () = says => true,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_keep_a_connection_and_pings_do_not() {
+        assert!(stays(b"", b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await);
+        let with_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        assert!(!stays(with_settings, b"\0\0\x08\x06\0\0\0\0\0any word").await);
     }
 }

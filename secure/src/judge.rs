@@ -48,11 +48,14 @@ enum Needs {
 impl Needs {
     fn of(path: &str) -> Self {
         let service = path.strip_prefix('/').and_then(|path| path.split_once('/'));
-        match service.map_or("", |(service, _)| service) {
+        let (service, method) = service.unwrap_or_default();
+        match service {
             "grpc.health.v1.Health"
             | "grpc.reflection.v1.ServerReflection"
             | "grpc.reflection.v1alpha.ServerReflection" => Self::Nothing,
             "vmemkv.v1.Kv" | "vmemkv.v1.Router" => Self::Token,
+            // The leader shows the cluster's token to whatever address it is given.
+            "vmemkv.v1.Admin" if method == "AddRouter" => Self::Role(Role::Cluster),
             service if service.starts_with("vmemkv.internal.") => Self::Role(Role::Cluster),
             _ => Self::Role(Role::Admin),
         }
@@ -115,12 +118,12 @@ where
             return Either::Left(self.inner.call(request));
         }
         let Some(tokens) = &self.judge.0 else {
-            Caller::becomes_known(request.extensions());
+            Caller::becomes_known(request.extensions(), None);
             return Either::Left(self.inner.call(request));
         };
         match tokens.admit(request.headers(), needs) {
             Ok(holder) => {
-                Caller::becomes_known(request.extensions());
+                Caller::becomes_known(request.extensions(), Some(&holder.revocation));
                 request.headers_mut().remove(AUTHORIZATION);
                 request.extensions_mut().insert(Access::of_holder(Arc::clone(&holder)));
                 let sender = Arc::clone(&holder);

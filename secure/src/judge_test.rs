@@ -11,15 +11,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame};
 use tempfile::TempDir;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Request, Response};
+use tonic::transport::Endpoint;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 use tower::{Layer as _, ServiceExt as _};
 use vmemkv_proto::ApiError;
 
-use crate::{Access, AuthSettings, Caller, Role, Wire, new_token, sha256_of};
+use crate::transport::{PortSettings, connections, serve};
+use crate::{Access, AuthSettings, Caller, Door, Role, Wire, new_token, sha256_of};
 
 /// A file of tokens, and the one of a process.
 struct Files {
@@ -113,6 +117,7 @@ async fn methods_ask_for_the_role_they_need() {
         ("/vmemkv.v1.Router/Locate", 0),
         ("/vmemkv.v1.Admin/MoveShard", 3),
         ("/vmemkv.v1.NodeAdmin/Checkpoint", 3),
+        ("/vmemkv.v1.Admin/AddRouter", 4),
         ("/vmemkv.internal.v1.Node/SealMove", 4),
         ("/vmemkv.internal.v1.Control/Register", 4),
     ] {
@@ -196,6 +201,68 @@ async fn a_stream_ends_with_the_rights_of_its_caller() {
     assert!(futures::FutureExt::now_or_never(rest).is_none(), "its rights are the same");
     let answer = call(&wire, "/vmemkv.v1.Kv/Get", Some("Bearer c")).await;
     assert_eq!(answer.unwrap_err().code(), Code::Unauthenticated);
+}
+
+/// Has ever more to say, and something that shows whether it is kept.
+struct Talkative {
+    _kept: Arc<()>,
+}
+
+impl HttpBody for Talkative {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(&[0; 1024])))))
+    }
+}
+
+#[tokio::test]
+async fn who_does_not_read_keeps_nothing_once_all_tokens_of_its_connection_are_revoked() {
+    let read = "{ role = \"read\" }";
+    let files = Files::new(&[("gone", read), ("changed", read), ("stays", read)]);
+    let (wire, never) = (files.wire(), CancellationToken::new());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    let (tell, mut answers) = tokio::sync::mpsc::unbounded_channel();
+    let service = tower::service_fn(move |_| {
+        let _kept = Arc::new(());
+        tell.send(Arc::downgrade(&_kept)).unwrap();
+        std::future::ready(Ok::<_, Infallible>(Response::new(Body::new(Talkative { _kept }))))
+    });
+    let settings = PortSettings {
+        stream_window_bytes: 1 << 16,
+        connection_window_bytes: 1 << 16,
+        max_concurrent_streams: 8,
+        keepalive: Duration::from_secs(3600),
+        connection_age: None,
+    };
+    let incoming = connections(listener, wire.clone(), Door::Clients, never.clone(), None);
+    tokio::spawn(serve(incoming, wire.judge().layer(service), settings, never));
+    let mut unread = Vec::new();
+    for tokens in [&["gone"][..], &["changed"], &["gone", "stays"]] {
+        let endpoint = Endpoint::from_shared(address.clone()).unwrap();
+        let channel = endpoint.initial_stream_window_size(1).connect().await.unwrap();
+        for token in tokens {
+            let request = Request::post("/vmemkv.v1.Kv/Watch");
+            let request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+            let answer = channel.clone().oneshot(request.body(Body::empty()).unwrap()).await;
+            unread.push((answers.recv().await.unwrap(), answer.unwrap(), channel.clone()));
+        }
+    }
+    tokio::time::pause();
+    let kept_with = async |tokens: &[(&str, &str)]| -> Vec<bool> {
+        files.write(tokens);
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        unread.iter().map(|(kept, ..)| kept.strong_count() > 0).collect()
+    };
+    let others = [("changed", "{ role = \"write\" }"), ("stays", read)];
+    assert_eq!(kept_with(&others).await, [false, true, true, true]);
+    assert_eq!(kept_with(&others[1..]).await, [false, false, true, true]);
+    assert_eq!(kept_with(&[]).await, [false; 4]);
 }
 
 /// Who sends the headers in time and the rest when the token is known no more has not asked.

@@ -8,6 +8,8 @@
 #[cfg(feature = "tokens")]
 mod access;
 #[cfg(feature = "tokens")]
+mod admitted;
+#[cfg(feature = "tokens")]
 mod auth;
 #[cfg(feature = "authority")]
 pub mod authority;

@@ -9,7 +9,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use figment::providers::{Format, Toml, Yaml};
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 use vmemkv_proto::convert::KeyRange;
 use vmemkv_proto::limits::MAX_KEY_BYTES;
 
@@ -46,6 +47,7 @@ struct Entry {
     name: String,
     sha256: String,
     grants: Vec<Granted>,
+    #[serde(default, deserialize_with = "not_null")]
     operations_per_s: Option<NonZeroU32>,
 }
 
@@ -53,8 +55,11 @@ struct Entry {
 #[serde(deny_unknown_fields)]
 struct Granted {
     role: Role,
+    #[serde(default, deserialize_with = "not_null")]
     prefix: Option<String>,
+    #[serde(default, deserialize_with = "not_null")]
     start: Option<String>,
+    #[serde(default, deserialize_with = "not_null")]
     end: Option<String>,
     #[serde(default)]
     encoding: Encoding,
@@ -67,6 +72,18 @@ enum Encoding {
     #[default]
     Utf8,
     Hex,
+}
+
+/// A limit that is named has a value: a template leaves none where its variable is not set.
+fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    let limit = Option::deserialize(field)?;
+    limit.map(Some).ok_or_else(|| D::Error::custom(limits_nothing("a field")))
+}
+
+fn limits_nothing(field: &str) -> String {
+    format!("{field} is empty, which would limit nothing: leave it out if that is meant")
 }
 
 /// Reads what a file holds, TOML or YAML by its name.
@@ -120,7 +137,10 @@ fn known_of(entry: Entry) -> Result<Known, String> {
 fn grant_of(granted: Granted) -> Result<Grant, String> {
     let Granted { role, prefix, start, end, encoding } = granted;
     let key = |name: &str, text: Option<String>| {
-        let text = text.unwrap_or_default();
+        let Some(text) = text else { return Ok(Bytes::new()) };
+        if text.is_empty() {
+            return Err(limits_nothing(name));
+        }
         let key = match encoding {
             Encoding::Utf8 => text.into_bytes(),
             Encoding::Hex => hex::decode(&text).map_err(|_| format!("{name} is not hex"))?,
@@ -216,6 +236,23 @@ tokens:
         assert_eq!(shop.grants[1], Grant { role: Role::Read, keys: second });
         assert_eq!(operator.grants, [Grant { role: Role::Admin, keys: KeyRange::all() }]);
         assert_eq!(toml("tokens = []").unwrap(), []);
+    }
+
+    #[test]
+    fn a_limit_that_is_left_empty_grants_nothing() {
+        let yaml = |grant: &str, more: &str| {
+            let text = format!("tokens: [{{ name: a, sha256: '{SUM}', grants: [{grant}]{more} }}]");
+            parse(Path::new("tokens.yaml"), text.as_bytes())
+        };
+        for field in ["prefix", "start", "end"] {
+            let with = |value| yaml(&format!("{{ role: admin, {field}: {value} }}"), "");
+            assert!(with("a").is_ok());
+            for empty in ["''", "", "null"] {
+                let error = with(empty).unwrap_err();
+                assert!(error.contains("would limit nothing"), "{field}: {empty}: {error}");
+            }
+        }
+        assert!(yaml("", ", operations_per_s: ").unwrap_err().contains("would limit nothing"));
     }
 
     #[test]

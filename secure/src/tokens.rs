@@ -12,6 +12,7 @@ use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
 use tokio::sync::watch;
 
+use crate::admitted::Revocation;
 use crate::auth::AuthError;
 use crate::pace::Pace;
 use crate::reread::{self, Reread};
@@ -47,6 +48,8 @@ pub(crate) struct Holder {
     /// How much it may do; none: as much as it likes.
     pub(crate) pace: Option<Pace>,
     ended: watch::Sender<Option<Ended>>,
+    /// Of its token: shared with those who have held that with other rights.
+    pub(crate) revocation: Revocation,
 }
 
 /// Why somebody's rights are not in force any more.
@@ -63,7 +66,7 @@ impl Tokens {
     pub(crate) fn open(path: &Path) -> Result<Arc<Self>, AuthError> {
         let text = read(path)?;
         let known = token_file::parse(path, &text).map_err(|reason| content(path, reason))?;
-        let holders = known.into_iter().map(Holder::new).collect();
+        let holders = known.into_iter().map(|known| Holder::new(known, None)).collect();
         let read = Read { judged: text, fresh: None, refused: None };
         let tokens = Arc::new(Self {
             path: path.to_owned(),
@@ -99,7 +102,7 @@ impl Tokens {
                     }
                     Arc::clone(holder)
                 }
-                _ => Holder::new(known),
+                before => Holder::new(known, before),
             })
             .collect();
         self.in_force.store(Arc::new(new));
@@ -151,11 +154,14 @@ impl Reread for Tokens {
 }
 
 impl Holder {
-    fn new(known: Known) -> Arc<Self> {
+    /// `before`: who has held the same token until now.
+    fn new(known: Known, before: Option<&Arc<Self>>) -> Arc<Self> {
         let Known { name, sum, grants, operations_per_s } = known;
         let pace = operations_per_s.map(|per_s| Pace::new(format!("token {name:?}"), per_s));
         let rights = Rights::of(&grants);
-        Arc::new(Self { name, sum, grants, rights, pace, ended: watch::Sender::new(None) })
+        let revocation = before.map(|before| Arc::clone(&before.revocation)).unwrap_or_default();
+        let ended = watch::Sender::new(None);
+        Arc::new(Self { name, sum, grants, rights, pace, ended, revocation })
     }
 
     /// Whether nothing has changed, but for how high its rate is: that ends no stream.
@@ -172,6 +178,9 @@ impl Holder {
 
     fn end(&self, why: Ended) {
         self.ended.send_replace(Some(why));
+        if why == Ended::Revoked {
+            self.revocation.cancel();
+        }
     }
 
     /// Why its rights are not in force any more; none: they are.

@@ -84,6 +84,8 @@ pub enum RouterCommand {
     /// List the routers
     List,
     /// Add an empty router, that runs and waits for it, to the group; to replace a router, add first
+    ///
+    /// Where there are tokens, this needs one with the role cluster.
     Add {
         /// Where it speaks Raft
         #[arg(value_name = "HOST:PORT")]

@@ -1,7 +1,8 @@
 //! HTTP/2 on the accepted connections: one task for each, with [its calls](super::calls).
 //!
 //! Invariants: once the server stops, the port is closed and every connection is asked to end, as one is that has reached its
-//! age; calls under way go on. What does not end is [cut](super::incoming).
+//! age; calls under way go on. What does not end is [cut](super::incoming), and so is a connection whose
+//! [tokens](crate::admitted) are all revoked.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -34,6 +35,9 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection is closed once it has had so many streams reset for its faults: each reset takes memory until it is
 /// read (CVE-2019-9514). Well above the library's 1,024, since they add up over a life that may be months.
 const MOST_RESETS: usize = 8192;
+/// So long after the last of its tokens was revoked a connection is asked to end, and as long again until it is cut. Its caller
+/// has time to hear why its streams have ended, and to come with another token.
+const REVOKED_GRACE: Duration = Duration::from_secs(5);
 
 /// How a port speaks HTTP/2.
 #[derive(Clone, Copy, Debug)]
@@ -96,6 +100,7 @@ async fn serve_one<S, B>(
 {
     let (caller, service) = (connection.connect_info(), RefCell::new(service));
     let (unanswered, begun) = (connection.unanswered.clone(), Arc::clone(&connection.calls));
+    let load = Arc::clone(&caller.load);
     let service = service_fn(move |mut request: Request<Incoming>| {
         begun.fetch_add(1, Ordering::Relaxed);
         request.extensions_mut().insert(caller.clone());
@@ -111,13 +116,20 @@ async fn serve_one<S, B>(
         }
     };
     let until_ended = async {
+        // Timers first: a flood of frames uses up all that the runtime lets a task do in a turn.
         tokio::select! {
             biased;
+            () = load.admitted.revoked_for(REVOKED_GRACE) => {}
+            () = aged => {}
             ended = &mut served => return ended,
-            _ = stopping.run_until_cancelled(aged) => {}
+            () = stopping.cancelled() => {}
         }
         served.as_mut().graceful_shutdown();
-        served.await
+        tokio::select! {
+            biased;
+            () = load.admitted.revoked_for(REVOKED_GRACE) => Ok(()),
+            ended = served => ended,
+        }
     };
     if let Err(error) = calls.beside(until_ended).await {
         tracing::debug!(%error, "a connection has failed");
