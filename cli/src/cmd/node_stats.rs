@@ -95,6 +95,7 @@ fn to_json(node_id: u64, stats: &v1::GetStatsResponse) -> Value {
             hard_reserve_bytes,
         ),
         "shards": stats.shards.iter().map(shard_json).collect::<Vec<_>>(),
+        "shards_left_out": stats.shards_left_out,
     })
 }
 
@@ -258,7 +259,11 @@ fn shards_text(stats: &v1::GetStatsResponse) -> String {
             counted(bytes_text(shard.t1_bytes)),
         ]);
     }
-    grid.to_text("")
+    let text = grid.to_text("");
+    match stats.shards_left_out {
+        0 => text,
+        more => format!("{text}\nand {more} more; `vmemkv shard list` has all that are served"),
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use vmemkv_proto::limits::MAX_PAGE_SIZE;
 use vmemkv_proto::v1;
 
 use super::node_target::{id_of, parse_id};
@@ -25,6 +26,9 @@ Examples:
 
 const NO_KEY: &str = "`vmemkv shard list` shows its keys, its operation and notes; --at KEY splits \
                       where you say";
+
+/// How often a list begins again because the map has changed.
+const LIST_RESTARTS: u32 = 5;
 
 /// Flags of `vmemkv shard`.
 #[derive(Args, Clone, Debug)]
@@ -224,17 +228,14 @@ fn print_move(context: &Context, operation: &v1::Operation) -> Result {
 
 async fn print_list(context: &Context, node_id: u64) -> Result {
     let mut admin = context.admin().await?;
-    let mut shards = Vec::new();
-    let mut page_token = String::new();
-    let map_version = loop {
-        let request = v1::ListShardsRequest { page_token, page_size: 0, node_id };
-        let page = admin.list_shards(context.call(request)).await?.into_inner();
-        shards.extend(page.shards);
-        if page.next_page_token.is_empty() {
-            break page.map_version;
-        }
-        page_token = page.next_page_token;
+    let page = async |page_token| {
+        let request = v1::ListShardsRequest { page_token, page_size: MAX_PAGE_SIZE, node_id };
+        Ok(admin.list_shards(context.call(request)).await?.into_inner())
     };
+    let Listing { shards, map_version, is_mixed } = list(page).await?;
+    if is_mixed {
+        context.output.note("the map keeps changing: this list may skip or repeat keys");
+    }
     context.output.either(
         || {
             let shards: Vec<_> = shards.iter().map(to_json).collect();
@@ -242,6 +243,37 @@ async fn print_list(context: &Context, node_id: u64) -> Result {
         },
         || grid(&shards),
     )
+}
+
+/// The shards of all pages.
+#[derive(Default)]
+struct Listing {
+    shards: Vec<v1::ShardStatus>,
+    /// Of the last page.
+    map_version: u64,
+    /// Others are of another one.
+    is_mixed: bool,
+}
+
+/// Reads all pages; from the first one again if the map has changed between two.
+async fn list(
+    mut page_at: impl AsyncFnMut(String) -> Result<v1::ListShardsResponse>,
+) -> Result<Listing> {
+    let (mut listing, mut page_token, mut restarts) = (Listing::default(), String::new(), 0);
+    loop {
+        let is_first = page_token.is_empty();
+        let page = page_at(std::mem::take(&mut page_token)).await?;
+        listing.is_mixed |= !is_first && page.map_version != listing.map_version;
+        if listing.is_mixed && restarts < LIST_RESTARTS {
+            (listing, restarts) = (Listing::default(), restarts + 1);
+            continue;
+        }
+        listing.shards.extend(page.shards);
+        (listing.map_version, page_token) = (page.map_version, page.next_page_token);
+        if page_token.is_empty() {
+            return Ok(listing);
+        }
+    }
 }
 
 fn to_json(shard: &v1::ShardStatus) -> serde_json::Value {
@@ -290,4 +322,29 @@ fn grid(shards: &[v1::ShardStatus]) -> String {
 /// A bound in a table.
 pub(super) fn key_text(key: &[u8], empty: &str) -> String {
     if key.is_empty() { empty.to_owned() } else { show_key(key) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Lists two pages of a map that changes before each of so many first calls. A shard has the id of its version.
+    async fn listed(changes: u64) -> (Vec<u64>, bool) {
+        let mut map_version = 0;
+        let page = async |page_token: String| {
+            map_version = changes.min(map_version + 1);
+            let shards = vec![v1::ShardStatus { shard_id: map_version, ..<_>::default() }];
+            let next_page_token = if page_token.is_empty() { "next".into() } else { String::new() };
+            Ok(v1::ListShardsResponse { shards, next_page_token, map_version })
+        };
+        let listing = list(page).await.unwrap();
+        (listing.shards.iter().map(|shard| shard.shard_id).collect(), listing.is_mixed)
+    }
+
+    #[tokio::test]
+    async fn a_list_is_of_one_version_of_the_map_or_says_that_it_is_not() {
+        assert_eq!(listed(1).await, (vec![1, 1], false));
+        assert_eq!(listed(4).await, (vec![4, 4], false));
+        assert_eq!(listed(u64::MAX).await, (vec![11, 12], true));
+    }
 }

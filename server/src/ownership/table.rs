@@ -64,8 +64,12 @@ impl OwnedShard {
 
     /// The shard, the half or the merged shard with this id.
     pub(crate) fn named(&self, shard_id: u64) -> Option<&Shard> {
-        let all = std::iter::once(&self.shard).chain(&self.halves).chain(&self.merged);
-        all.into_iter().find(|shard| shard.shard_id == shard_id)
+        self.names().find(|shard| shard.shard_id == shard_id)
+    }
+
+    /// The shard, its halves and the merged shard.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Shard> {
+        std::iter::once(&self.shard).chain(&self.halves).chain(&self.merged)
     }
 
     fn range(&self) -> KeyRange {

@@ -3,7 +3,7 @@
 //! Invariant: every field of the messages is named here, without a default for the rest, so that a new
 //! one has to be filled; nothing is made up.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -67,6 +67,7 @@ fn to_wire(
     instances: &[InstanceInfo],
     service: &Service,
 ) -> v1::GetStatsResponse {
+    let (shards, shards_left_out) = listed(shards, instances, &service.table);
     v1::GetStatsResponse {
         state: state_name(&stats.state).to_owned(),
         state_reason: reason(stats),
@@ -120,7 +121,8 @@ fn to_wire(
             compressed_to_bytes: stats.counters.compressed_to_bytes,
         }),
         disk: Some(disk(stats)),
-        shards: listed(shards, instances, &service.table),
+        shards,
+        shards_left_out,
     }
 }
 
@@ -238,19 +240,31 @@ fn disk(stats: &Stats) -> v1::DiskStats {
     }
 }
 
-/// The shards that are served and the copies that are not, in key order, as many as fit an answer.
-fn listed(shards: &[ShardInfo], all: &[InstanceInfo], table: &ShardTable) -> Vec<v1::ShardStats> {
+/// The shards that are served and the copies that are not, in key order, as many as fit an answer; and how many do not.
+fn listed(
+    shards: &[ShardInfo],
+    all: &[InstanceInfo],
+    table: &ShardTable,
+) -> (Vec<v1::ShardStats>, u64) {
+    let mut states = HashMap::new();
+    for owned in table.shards() {
+        for name in owned.names() {
+            states.entry(name.shard_id).or_insert(owned.state);
+        }
+    }
     let served: HashSet<_> = shards.iter().map(|shard| shard.instance.0).collect();
     let others = all.iter().filter(|copy| !served.contains(&copy.instance.0)).map(copy_to_wire);
-    let shards = shards.iter().take(SHARDS_MAX).map(|shard| shard_to_wire(shard, table));
+    let shards = shards.iter().map(|shard| shard_to_wire(shard, states.get(&shard.id.0).copied()));
     let mut listed: Vec<_> = shards.chain(others).collect();
     listed.sort_by(|a, b| a.start.cmp(&b.start));
     let mut bounds = 0;
-    let fits = |shard: &v1::ShardStats| {
+    let fits = |shard: &&v1::ShardStats| {
         bounds += shard.start.len() + shard.end.len();
         bounds <= BOUND_BYTES_MAX
     };
-    listed.into_iter().take(SHARDS_MAX).take_while(fits).collect()
+    let fitting = listed.iter().take(SHARDS_MAX).take_while(fits).count();
+    let left_out = listed.drain(fitting..).len();
+    (listed, left_out as u64)
 }
 
 /// A copy that is on its way here, or from here.
@@ -277,9 +291,8 @@ fn copy_to_wire(copy: &InstanceInfo) -> v1::ShardStats {
     }
 }
 
-fn shard_to_wire(shard: &ShardInfo, table: &ShardTable) -> v1::ShardStats {
-    let owned = table.shards().iter().find(|owned| owned.named(shard.id.0).is_some());
-    let state = match owned.map(|owned| owned.state) {
+fn shard_to_wire(shard: &ShardInfo, state: Option<ShardState>) -> v1::ShardStats {
+    let state = match state {
         Some(ShardState::Serving) => "own",
         Some(ShardState::Unconfirmed) => "ready",
         Some(ShardState::Sealed) => "sealed",

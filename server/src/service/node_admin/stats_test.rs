@@ -35,7 +35,11 @@ struct Seen(BTreeMap<String, bool>);
 impl Seen {
     /// Looks at the statistics of an engine.
     fn look(&mut self, engine: &Engine) {
-        let shards = engine.shards();
+        self.look_with(engine, &engine.shards());
+    }
+
+    /// The same as if it had these shards.
+    fn look_with(&mut self, engine: &Engine, shards: &[ShardInfo]) -> v1::GetStatsResponse {
         let owned = shards.iter().map(|shard| OwnedShard {
             shard: v1::Shard { shard_id: shard.id.0, ..v1::Shard::default() },
             state: ShardState::Serving,
@@ -45,10 +49,11 @@ impl Seen {
         });
         let table = Arc::new(ShardTable::new(1, 1, owned.collect()));
         let service = Service { uptime: Duration::from_secs(1), batches: 1, table };
-        let answer = to_wire(&engine.stats(), &shards, &engine.instances(), &service);
+        let answer = to_wire(&engine.stats(), shards, &engine.instances(), &service);
         let pool = DescriptorPool::decode(vmemkv_proto::FILE_DESCRIPTOR_SET).unwrap();
         let kind = pool.get_message_by_name("vmemkv.v1.GetStatsResponse").unwrap();
         self.walk("", &DynamicMessage::decode(kind, &*answer.encode_to_vec()).unwrap());
+        answer
     }
 
     fn walk(&mut self, path: &str, message: &DynamicMessage) {
@@ -96,6 +101,7 @@ fn every_field_changes() {
     full_queues(&mut seen);
     no_memory(&mut seen);
     compressed(&mut seen);
+    too_many_shards(&mut seen);
     no_disk(&mut seen);
     disk_reads(&mut seen);
     assert!(seen.0.len() > 80, "{:?}", seen.0);
@@ -214,6 +220,17 @@ fn no_memory(seen: &mut Seen) {
     let refused = engine.put(b"k", b"v", &Condition::None).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::MemoryFull);
     seen.look(&engine);
+}
+
+fn too_many_shards(seen: &mut Seen) {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path(), Options::for_tests());
+    let mut shard = engine.shards().remove(0);
+    for (bound_bytes, fitting) in [(1, SHARDS_MAX), (4096, BOUND_BYTES_MAX / 4096)] {
+        shard.range.start = vec![1; bound_bytes];
+        let answer = seen.look_with(&engine, &vec![shard.clone(); fitting + 3]);
+        assert_eq!((answer.shards.len(), answer.shards_left_out), (fitting, 3));
+    }
 }
 
 fn compressed(seen: &mut Seen) {
