@@ -2,8 +2,11 @@
 //!
 //! Invariants: a deadline is a point in time, so that retries and calls further down share it.
 
+use std::future::ready;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::Either::{Left, Right};
 use tokio::time::Instant;
 use vmemkv_proto::ErrorKind;
 
@@ -72,23 +75,22 @@ impl Deadline {
     }
 
     /// Waits for `work` until the deadline; none: it has passed.
-    pub(crate) async fn bound<T>(self, work: impl Future<Output = T>) -> Option<T> {
-        if self.has_passed() {
-            return None;
-        }
+    // Combinators, here and below: an `async fn` keeps its argument twice.
+    pub(crate) fn bound<T>(self, work: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
         match self.0 {
-            Some(at) => tokio::time::timeout_at(at, work).await.ok(),
-            None => Some(work.await),
+            _ if self.has_passed() => Left(ready(None)),
+            Some(at) => Right(Left(tokio::time::timeout_at(at, work).map(Result::ok))),
+            None => Right(Right(work.map(Some))),
         }
     }
 
     /// As [`Deadline::bound`], for work that changes nothing.
-    pub(crate) async fn read<T>(
+    pub(crate) fn read<T>(
         self,
         what: &str,
         work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        self.bound(work).await.unwrap_or_else(|| Err(Self::passed(what)))
+    ) -> impl Future<Output = Result<T>> {
+        self.bound(work).map(move |done| done.unwrap_or_else(|| Err(Self::passed(what))))
     }
 
     /// The error of a call that ran out of time and has changed nothing.

@@ -12,6 +12,7 @@ mod names;
 mod outcomes;
 mod routing;
 mod scans;
+mod sizes;
 mod together;
 mod traces;
 mod watch;

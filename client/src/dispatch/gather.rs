@@ -15,7 +15,7 @@ mod request;
 use std::collections::HashMap;
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,8 +128,7 @@ impl<K: FrameKind> Turn<K> {
     }
 
     /// Does work in this turn, or begins it there.
-    async fn during<T>(self, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(work);
+    async fn during<T>(self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
         let done = timeout(PATIENCE, &mut work).await;
         drop(self);
         match done {
@@ -144,8 +143,8 @@ impl<K: FrameKind> Drop for Turn<K> {
         let Some(frame) = K::gather(&self.core).end(&self.company) else { return };
         // No caller's own task: who gives up takes nobody along.
         let turn = Self::new(&self.core, self.company.clone());
-        let flight = fly(Arc::clone(&self.core), frame);
-        self.core.runtime.spawn(turn.during(flight));
+        let core = Arc::clone(&self.core);
+        self.core.runtime.spawn(async move { turn.during(pin!(fly(core, frame))).await });
     }
 }
 
@@ -173,7 +172,7 @@ pub(super) async fn attempt<U: Gathered>(
         Caller::new(request.clone().into_op(), route, id, plan.deadline(), patience)
     });
     let Some((waiting, full)) = entered else {
-        return Turn::<U::Kind>::new(core, company).during(alone(plan, route, request)).await;
+        return Turn::<U::Kind>::new(core, company).during(pin!(alone(plan, route, request))).await;
     };
     if let Some(frame) = full {
         core.runtime.spawn(fly(Arc::clone(core), frame));

@@ -5,7 +5,7 @@
 //! that has been tried on another one and has no time for more than this attempt. So an answer that takes long
 //! comes all the same.
 
-use std::pin::pin;
+use std::pin::Pin;
 use std::time::Duration;
 
 use tonic::Status;
@@ -33,10 +33,9 @@ pub(super) async fn hear<T>(
     connection: &Connection,
     awaited: Awaited,
     deadline: Deadline,
-    answer: impl Future<Output = Result<T, Status>>,
+    mut answer: Pin<&mut impl Future<Output = Result<T, Status>>>,
 ) -> Result<T, Failure> {
     let Awaited { name, write, patience } = awaited;
-    let mut answer = pin!(answer);
     let mut answered = None;
     if let Some(patience) = patience {
         answered = deadline.min(Deadline::within(patience)).bound(&mut answer).await;

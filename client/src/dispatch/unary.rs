@@ -4,7 +4,7 @@
 //! connection stays silent is tried on another one, a write never is. A write has a name: the session's,
 //! or the one that it came with. A server that hangs leaves room for calls to the others.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,7 +108,7 @@ pub(crate) async fn call<U: Unary>(
         let turn = vmemkv_trace::waiting(core.in_flight.acquire());
         let permit = deadline.bound(turn).await;
         let Some(Ok(place)) = permit else { return Err(plan.late(U::NAME)) };
-        let failure = match in_place(place, attempt.try_once(&plan, &route)).await {
+        let failure = match in_place(place, pin!(attempt.try_once(&plan, &route))).await {
             Ok(answer) => return Ok(answer),
             Err(failure) => failure,
         };
@@ -144,8 +144,7 @@ pub(crate) async fn call<U: Unary>(
 }
 
 /// Does work that has a place among the calls under way, and gives it back when that takes long.
-async fn in_place<T>(place: SemaphorePermit<'_>, work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
+async fn in_place<T>(place: SemaphorePermit<'_>, mut work: Pin<&mut impl Future<Output = T>>) -> T {
     let done = timeout(PLACE_TIME, &mut work).await;
     drop(place);
     match done {
@@ -168,7 +167,7 @@ pub(super) async fn alone<U: Unary>(
     let client = limited!(KvClient::new(connection.channel()));
     let patience = U::QUICK.then(|| plan.patience());
     let awaited = Awaited { name: U::NAME, write: U::WRITE, patience };
-    let answer = U::send(client, timed(request, deadline));
+    let answer = pin!(U::send(client, timed(request, deadline)));
     hear(&connection, awaited, deadline, answer).await.map(Response::into_inner)
 }
 

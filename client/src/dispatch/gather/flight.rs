@@ -4,6 +4,7 @@
 //! that nobody waits for any more ends.
 
 use std::collections::VecDeque;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use futures::stream::StreamExt as _;
@@ -35,7 +36,7 @@ async fn exchange<K: FrameKind>(
         return Ok(());
     };
     let connecting = core.connect(&route, latest(callers));
-    let Some(connection) = unless_gone(callers, connecting).await else { return Ok(()) };
+    let Some(connection) = unless_gone(callers, pin!(connecting)).await else { return Ok(()) };
     let connection = connection?;
     callers.retain(Caller::take);
     if callers.is_empty() {
@@ -47,16 +48,16 @@ async fn exchange<K: FrameKind>(
     let ops = callers.iter().map(|caller| caller.op.clone()).collect();
     let routes = hints(callers.iter().map(|caller| &*caller.route));
     let names = names(callers);
-    let sent = K::send(&connection, ops, routes, names, deadline, None);
+    let sent = pin!(K::send(&connection, ops, routes, names, deadline, None));
     let sent = hear(&connection, awaited, deadline, sent);
-    let Some(answers) = unless_gone(callers, sent).await else { return Ok(()) };
+    let Some(answers) = unless_gone(callers, pin!(sent)).await else { return Ok(()) };
     let mut answers = answers?;
     let mut came = 0;
     let mut last = None;
     while !callers.is_empty() {
-        let next = async { answers.next().await.transpose() };
+        let next = pin!(async { answers.next().await.transpose() });
         let said = hear(&connection, awaited, deadline, next);
-        let Some(said) = unless_gone(callers, said).await else { return Ok(()) };
+        let Some(said) = unless_gone(callers, pin!(said)).await else { return Ok(()) };
         match said.map_err(|failure| failure.half_way(K::WRITE && came > 0))? {
             Some((first, results)) if first == came && results.len() <= callers.len() => {
                 came += results.len() as u64;
@@ -76,7 +77,7 @@ fn latest<K: FrameKind>(callers: &VecDeque<Caller<K>>) -> Deadline {
 /// What `work` gives, unless all callers go before.
 async fn unless_gone<K: FrameKind, T>(
     callers: &mut VecDeque<Caller<K>>,
-    work: impl Future<Output = T>,
+    work: Pin<&mut impl Future<Output = T>>,
 ) -> Option<T> {
     let all_gone = async {
         for caller in callers {

@@ -6,6 +6,8 @@
 //! wrong as a whole is the last one that is read, as on a server: those before it are finished and
 //! answered, then the refusal ends the stream.
 
+use std::pin::pin;
+
 use futures::stream::{StreamExt as _, unfold};
 use prost::Message as _;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -55,7 +57,8 @@ pub(super) fn gets(
                     send_gets(answers, keys, &holding, &out, forbidden, timed).await
                 };
                 // The servers are let go of first: the caller may never take the error.
-                if let Some(Err(status)) = unless_gone(&out, sent).await {
+                let ended = unless_gone(&out, pin!(sent)).await;
+                if let Some(Err(status)) = ended {
                     send_last(out, status).await;
                 }
             });
@@ -96,7 +99,8 @@ pub(super) fn puts(
                 };
                 // Whoever has gone may have put things right by another way since: what was sent is neither waited
                 // for nor sent again.
-                if let Some(Err(status)) = unless_gone(&out, sent).await {
+                let ended = unless_gone(&out, pin!(sent)).await;
+                if let Some(Err(status)) = ended {
                     send_last(out, status).await;
                     // Its writes may still be on their way: no later one of their keys may overtake them.
                     order.closed().await;

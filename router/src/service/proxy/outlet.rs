@@ -4,7 +4,7 @@
 //! one that has to wait counts together with what its server sends ahead meanwhile; beyond the share of the caller's
 //! connection the answer is refused, and nothing behind it is passed on.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures::stream::{Stream, StreamExt as _};
@@ -66,7 +66,8 @@ pub(super) fn relay<T: Message + 'static>(
             }
             Ok::<_, Status>(())
         };
-        if let Some(Err(status)) = unless_gone(&out, all).await {
+        let ended = unless_gone(&out, pin!(all)).await;
+        if let Some(Err(status)) = ended {
             send_last(out, status).await;
         }
     });
@@ -83,7 +84,10 @@ where
 }
 
 /// What work for a stream gives, unless nobody listens any more: then it ends.
-pub(super) async fn unless_gone<A, T>(out: &Outlet<A>, work: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn unless_gone<A, T>(
+    out: &Outlet<A>,
+    work: Pin<&mut impl Future<Output = T>>,
+) -> Option<T> {
     tokio::select! {
         done = work => Some(done),
         () = out.closed() => None,
