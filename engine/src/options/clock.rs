@@ -1,6 +1,6 @@
 //! The time that decides what has expired.
 //!
-//! Invariant: milliseconds since 1970, as the machine says; it may be set, and go back. Nobody else looks at it.
+//! Invariant: milliseconds since 1970, as the machine says; it may be set, and go back. Else only hints go by it.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};

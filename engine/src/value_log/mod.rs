@@ -56,6 +56,7 @@ mod run;
 mod scan_reader;
 mod segment;
 mod seqlock;
+mod sightings;
 mod sweep;
 mod tail;
 mod tail_writer;

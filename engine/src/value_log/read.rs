@@ -223,7 +223,17 @@ impl ValueLog {
             // The read answers at once, with an error.
             return true;
         };
-        if self.is_buffered(segment, location) || !self.base_is_resident(segment, within, location)
+        let len = location.allocated();
+        let kernel = || self.mapping.is_resident(location.offset(), len);
+        let ask = || {
+            if is_large(location) {
+                segment.sightings.check(within, len, self.clock.now_ms(), kernel)
+            } else {
+                kernel()
+            }
+        };
+        if self.is_buffered(segment, location)
+            || !self.base_is_resident_by(segment, within, location, ask)
         {
             return false;
         }
@@ -309,8 +319,8 @@ impl ValueLog {
         location: Location,
         kernel: impl FnOnce() -> bool,
     ) -> bool {
-        // To ask takes no time beside that of a large record, but a wrong hint means a fault, and a read of
-        // the device, for each of its pages.
+        // Hints without an age will not do for a large record: a wrong one means a fault, and a read of the device,
+        // for each of its pages.
         !self.is_all_cold()
             && if is_large(location) {
                 kernel()

@@ -12,7 +12,7 @@ use super::scan_reader::{ScanReader, Way};
 use crate::options::ReadPolicy;
 
 /// A scan reads records up to this size in windows.
-const WINDOW_RECORD_BYTES: u64 = 2 * PAGE;
+pub(super) const WINDOW_RECORD_BYTES: u64 = 2 * PAGE;
 
 /// Whether it is more than that.
 #[inline]

@@ -1,5 +1,5 @@
 //! Which pages were seen in the page cache, so that a read of a hot record asks the kernel nothing, and which were found
-//! missing, so that a [fetch](super::fetch) of a cold one does not. (Of large records it is asked: that takes nothing beside the read.)
+//! missing, so that a [fetch](super::fetch) of a cold one does not. (Of large records there are only [sightings](super::sightings).)
 //!
 //! Invariant: a hint only. A bit says that its page was in memory when somebody looked, after the
 //! last time that any page of the segment was found missing: while nothing is evicted, all bits

@@ -14,6 +14,7 @@ use super::expiries::Expiries;
 use super::location::Location;
 use super::placement::PAGE;
 use super::residency::Residency;
+use super::sightings::Sightings;
 use crate::error::{Error, ErrorKind, Result};
 use crate::io::File;
 
@@ -137,6 +138,7 @@ pub(super) struct Segment {
     pub(super) written_at_bytes: AtomicU64,
     pub(super) dead: DeadRecords,
     pub(super) residency: Residency,
+    pub(super) sightings: Sightings,
     pub(super) expiries: Expiries,
 }
 
@@ -161,6 +163,7 @@ impl Segment {
             written_at_bytes: 0.into(),
             dead: DeadRecords::default(),
             residency: Residency::new(segment_bytes),
+            sightings: Sightings::new(segment_bytes),
             expiries: Expiries::default(),
         }
     }
@@ -178,6 +181,7 @@ impl Segment {
         self.may_hold_old.store(true, Ordering::Relaxed);
         self.is_doubtful.store(false, Ordering::Relaxed);
         self.residency.reset();
+        self.sightings.clear();
         self.expiries.clear();
     }
 

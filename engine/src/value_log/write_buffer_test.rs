@@ -8,7 +8,7 @@ use super::value_log_test::{get, make_base};
 use super::{Access, Fetch, Location, ValueLog, check_record};
 use crate::io::testing::{Fault, FaultDisk, Operation, SeededRandom};
 use crate::io::{Disk, OsDisk};
-use crate::options::{DirectWrites, Options};
+use crate::options::{Clock, DirectWrites, Options};
 use crate::sync::epoch;
 use crate::types::{Value, ValueAt};
 
@@ -200,4 +200,18 @@ fn writers_and_readers_of_both_ways_agree() {
         }
         log.evict().unwrap();
     }
+}
+
+#[test]
+fn a_record_that_has_left_memory_is_at_hand_for_a_second_at_most() {
+    let ((_dir, disk), clock) = (disk(), Clock::by_hand(5000));
+    let options = Options { clock: clock.clone(), ..Options::for_tests() };
+    let log = ValueLog::open(disk, &options, &[]).unwrap();
+    let (at, guard) = (store(&log, 16 << 10), epoch::pin());
+    log.read_full_verify(at, KEY, &guard).unwrap();
+    assert!(log.is_at_hand(at, &guard));
+    log.evict().unwrap();
+    assert!(log.is_at_hand(at, &guard), "the kernel was asked again");
+    clock.set(6000);
+    assert_eq!(log.is_at_hand(at, &guard), log.is_in_memory(at));
 }
