@@ -10,6 +10,7 @@ use crate::status::{ApiError, ErrorKind};
 use crate::v1;
 
 /// Refuses an empty key and one beyond [`MAX_KEY_BYTES`].
+#[inline]
 pub fn check_key(field: &str, key: &[u8]) -> Result<(), ApiError> {
     if key.is_empty() {
         return Err(invalid(field, "must not be empty"));
@@ -113,12 +114,14 @@ fn condition_bytes(condition: Option<&v1::Condition>) -> usize {
     }
 }
 
+#[inline]
 fn at_most(field: &str, found: usize, limit: usize, unit: &str) -> Result<(), ApiError> {
-    if found > limit {
-        let how = format!("{found} is above the limit of {limit} {unit}");
-        return Err(invalid(field, &how));
-    }
-    Ok(())
+    if found > limit { Err(above_limit(field, found, limit, unit)) } else { Ok(()) }
+}
+
+#[cold]
+fn above_limit(field: &str, found: usize, limit: usize, unit: &str) -> ApiError {
+    invalid(field, &format!("{found} is above the limit of {limit} {unit}"))
 }
 
 #[cfg(test)]

@@ -32,6 +32,7 @@ impl Access {
     }
 
     /// Refuses who may not do this with a key.
+    #[inline]
     pub fn key(&self, role: Role, key: &[u8]) -> Result<(), ApiError> {
         match &self.0 {
             Some(holder) if !holder.rights.may_key(role, key) => {

@@ -4,6 +4,7 @@
 //! lasts, and only for keys of shards that the node owns, has, and has confirmed; nobody waits for
 //! an admission to end: if its shard leaves meanwhile, the engine refuses the work.
 
+mod by_shard;
 mod lease;
 mod requests;
 mod table;
@@ -157,19 +158,14 @@ impl Admission {
         self.table.check_key_of_frame(key, routes).map(|shard| shard.requests.count(key))
     }
 
-    /// The same for the first of `keys`; answers for how many it holds: those that follow in its shard need no check.
-    pub(crate) fn check_run_of_frame(
+    /// The same for many; `refuse` is told the place of each that fails, in any order.
+    pub(crate) fn check_keys_of_frame(
         &self,
         keys: &[impl AsRef<[u8]>],
         routes: &[RouteHint],
-    ) -> Result<usize, ApiError> {
-        let Some((first, others)) = keys.split_first() else { return Ok(0) };
-        let owned = self.table.check_key_of_frame(first.as_ref(), routes)?;
-        // Halves have routes of their own.
-        let others = if owned.is_whole() { others } else { &[] };
-        let run = 1 + others.iter().take_while(|key| owned.shard.contains(key.as_ref())).count();
-        owned.requests.count_all(&keys[..run]);
-        Ok(run)
+        refuse: impl FnMut(usize, ApiError),
+    ) {
+        by_shard::check(&self.table, keys, routes, refuse);
     }
 
     /// The generation of the data of the shard that has a key; 0 without one.

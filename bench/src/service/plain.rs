@@ -119,6 +119,6 @@ mod tests {
             answers.iter().map(|answer| (answer.first, answer.results.len())).collect::<Vec<_>>()
         };
         assert_eq!(sizes(100), [(0, 64)]);
-        assert_eq!(sizes(2 << 10), [(0, 63), (63, 1)]);
+        assert_eq!(sizes(2 << 10), [(0, 62), (62, 2)]);
     }
 }

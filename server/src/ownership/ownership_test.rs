@@ -105,27 +105,35 @@ fn a_frame_has_a_hint_per_shard() {
 }
 
 #[test]
-fn a_run_of_keys_ends_at_the_border_of_its_shard_and_counts_there() {
-    let admission = Admission { table: Arc::new(table()) };
-    let routes = [hint(1, 3, NODE).unwrap(), hint(2, 2, NODE).unwrap()];
-    let run = |keys: &[&str], routes| admission.check_run_of_frame(keys, routes).map_err(kind);
-    assert_eq!(run(&["c", "b", "czz", "d", "b"], &routes), Ok(3));
-    assert_eq!(run(&["d", "b"], &routes), Err(Kind::StaleEpoch));
-    assert_eq!(run(&["b", "a"], &[]), Ok(1));
-    assert_eq!(run(&["e", "d", "f"], &[]), Ok(2));
-    assert_eq!(run(&["f", "d"], &[]), Err(Kind::NotServing));
-    let requests = |key| admission.table.check_key(key, None).unwrap().requests.total();
-    assert_eq!([b"b", b"d"].map(|key| requests(key)), [4, 2]);
-}
-
-#[test]
-fn the_route_of_one_half_admits_no_key_of_the_other() {
-    let half = |id, start, end| owned(id, start, end, ShardState::Serving).shard;
-    let halves = vec![half(8, "b", "c"), half(9, "c", "d")];
-    let split = OwnedShard { halves, ..owned(1, "b", "d", ShardState::Serving) };
-    let admission = Admission { table: Arc::new(ShardTable::new(NODE, 5, vec![split])) };
-    let run = admission.check_run_of_frame(&["b", "c"], &[hint(8, 3, NODE).unwrap()]);
-    assert_eq!(run.map_err(kind), Ok(1));
+fn keys_that_are_checked_together_fare_as_each_would_alone() {
+    let serving = |id, start, end| owned(id, start, end, ShardState::Serving);
+    let halves = || vec![serving(8, "b", "c").shard, serving(9, "c", "d").shard];
+    let tables = || {
+        [
+            table().shards().to_vec(),
+            vec![],
+            vec![serving(1, "", "")],
+            vec![serving(1, "", "d"), serving(2, "d", "")],
+            vec![serving(1, "", "c"), serving(2, "e", "g")],
+            vec![OwnedShard { halves: halves(), ..serving(1, "b", "d") }],
+        ]
+        .map(|shards| Admission { table: Arc::new(ShardTable::new(NODE, 5, shards)) })
+    };
+    let counts = |of: &Admission| {
+        Vec::from_iter(of.table.shards().iter().map(|owned| owned.requests.total()))
+    };
+    let keys: Vec<[u8; 1]> = (0..150).map(|number| [b'a' + (number * 7 % 11) as u8]).collect();
+    let hints = [(1, 3), (2, 2), (8, 3)].map(|(id, epoch)| hint(id, epoch, NODE).unwrap());
+    for routes in [&[], &hints[..1], &hints[..2], &hints[2..]] {
+        for (together, alone) in tables().iter().zip(&tables()) {
+            let mut found = vec![Ok(()); keys.len()];
+            together
+                .check_keys_of_frame(&keys, routes, |place, error| found[place] = Err(kind(error)));
+            let each = keys.iter().map(|key| alone.check_key_of_frame(key, routes).map_err(kind));
+            assert_eq!(found, each.collect::<Vec<_>>(), "{routes:?} {:?}", alone.table);
+            assert_eq!(counts(together), counts(alone));
+        }
+    }
 }
 
 #[test]

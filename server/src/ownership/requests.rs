@@ -52,12 +52,15 @@ impl Requests {
 
     /// Counts a request for this key, or for a range that begins with it.
     pub(super) fn count(&self, key: &[u8]) {
-        self.count_all(&[key]);
+        self.count_all(1, [key]);
     }
 
-    /// Counts a request for each key, with one addition.
-    pub(super) fn count_all(&self, keys: &[impl AsRef<[u8]>]) {
-        let first = self.count.fetch_add(keys.len() as u64, Ordering::Relaxed);
+    /// Counts a request for each of `count` keys, with one addition.
+    pub(super) fn count_all(&self, count: u32, keys: impl IntoIterator<Item: AsRef<[u8]>>) {
+        let first = self.count.fetch_add(count.into(), Ordering::Relaxed);
+        if first + u64::from(count) <= self.next.load(Ordering::Relaxed) {
+            return;
+        }
         for (number, key) in (first..).zip(keys) {
             if number >= self.next.load(Ordering::Relaxed) {
                 self.take(number, key.as_ref());
@@ -131,7 +134,7 @@ mod tests {
     /// Requests for ten keys of a byte, from this one on.
     fn count(requests: &Requests, from: u8) {
         let keys: Vec<_> = (from..from + 10).map(|key| [key]).collect();
-        (0..TIMES / 10).for_each(|_| requests.count_all(&keys));
+        (0..TIMES / 10).for_each(|_| requests.count_all(keys.len() as u32, &keys));
     }
 
     fn sampled(requests: &Requests) -> usize {

@@ -14,7 +14,6 @@ mod delete_range;
 #[cfg(test)]
 mod deletes_test;
 mod frame_writer;
-mod get_answer;
 mod increment;
 mod info;
 mod pipeline;
@@ -39,8 +38,8 @@ use vmemkv_proto::{ApiError, ErrorKind, key_order, v1};
 use vmemkv_secure::transport::encoded::{self, Placeholder, encode};
 use vmemkv_secure::{Holding, JudgedKv};
 
+pub use self::batch_get::BATCH_GET_MESSAGE_BYTES;
 use self::caller::Caller;
-pub use self::get_answer::BATCH_GET_MESSAGE_BYTES;
 use super::TRANSPORT_MESSAGE_BYTES;
 use crate::metrics::Metrics;
 use crate::node::Node;

@@ -14,6 +14,7 @@ mod damage;
 mod deadline;
 mod fake_router;
 mod field_faults;
+mod get_stream;
 mod harness;
 mod hot_client;
 mod increment;

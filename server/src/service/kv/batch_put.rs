@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt as _};
+use futures::{FutureExt as _, Stream, TryStreamExt as _};
 use tonic::{Status, Streaming};
 use vmemkv_engine::{Engine, Lsn, RequestId, Written};
 use vmemkv_proto::check::check_batch_put;
@@ -24,8 +24,8 @@ use vmemkv_secure::{Access, Holding};
 use vmemkv_trace::Trace;
 
 use super::caller::{Caller, Gone, Stop};
-use super::frame_writer::{FrameWriter, Out, SLICE};
-use super::pipeline::{Frame, answer_frames};
+use super::frame_writer::{Answer, FrameWriter, Out, SLICE};
+use super::pipeline::{Pipeline, go_on_beside};
 use super::write::{self, hold_met, is_put};
 use super::{atomic_put, portion, request_id};
 use crate::engine_error::{self, Effect};
@@ -40,25 +40,39 @@ type Outcome = Result<Written, ApiError>;
 /// Answers the frames of a stream.
 pub(super) fn serve(
     caller: Caller,
-    frames: Streaming<v1::BatchPutRequest>,
+    mut frames: Streaming<v1::BatchPutRequest>,
 ) -> impl Stream<Item = Result<v1::BatchPutResponse, Status>> {
-    answer_frames(caller, frames, begin).map_ok(|answer| answer.message)
+    let answers = Pipeline::start(caller, |pipeline| async move {
+        loop {
+            let taken = match pipeline.next(frames.message()).await {
+                Ok(Some(frame)) => take(&pipeline, frame).await,
+                Ok(None) => return,
+                Err(status) => return pipeline.end(status).await,
+            };
+            if let Err(stop) = taken {
+                return pipeline.stop(stop).await;
+            }
+        }
+    });
+    answers.map_ok(|answer| answer.message)
 }
 
-impl Frame for v1::BatchPutRequest {
-    const IS_KEPT: bool = false;
-
-    fn check(&self) -> Result<(), ApiError> {
-        check_batch_put(self)
-    }
-
-    async fn first_portion(&self, caller: &Caller) -> usize {
-        if self.atomic {
-            portion::whole(caller, &self.operations).await
-        } else {
-            portion::next(caller, &self.operations).await
-        }
-    }
+/// Does what of a frame must be done before the next one is read.
+async fn take(pipeline: &Pipeline<Answer>, frame: v1::BatchPutRequest) -> Result<(), Stop> {
+    let caller = &pipeline.caller;
+    let (began, _held) = (Instant::now(), caller.holding.take_request());
+    caller.node.pool.cold_limit.note_request(caller.holding.connection());
+    check_batch_put(&frame)?;
+    let out = pipeline.line_up(1).await?;
+    let first_portion = if frame.atomic {
+        pipeline.wait(portion::whole(caller, &frame.operations)).await?
+    } else {
+        pipeline.wait(portion::next(caller, &frame.operations)).await?
+    };
+    let rest = begin(caller.clone(), frame, first_portion, out.clone()).await?;
+    let node = Arc::clone(&caller.node);
+    go_on_beside(rest.map(move |()| node.metrics.latency.count(began.elapsed())), out).await;
+    Ok(())
 }
 
 /// Applies a frame; what is left is to wait for the log and to answer.

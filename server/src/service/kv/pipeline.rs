@@ -1,35 +1,18 @@
 //! Streams of batch frames: several frames under way, answers in the order of the frames.
 //!
-//! Invariants: at most `frames_in_flight` frames are under way per stream, two while its connection holds much, further ones wait in the
-//! transport; the first step of a frame ends before the next frame is read, so that writes of one
-//! stream are applied in order; a frame that is refused as a whole is the last one that is read:
-//! those before it are finished and answered, then comes the refusal; a panic ends the stream with
-//! INTERNAL.
+//! Invariants: at most `frames_in_flight` channels of answers wait per stream, one while its connection holds much, and further
+//! frames wait in the transport; a frame that is refused as a whole is the last one that is read: those before it are finished and
+//! answered, then comes the refusal; a panic ends the stream with INTERNAL.
 
-use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
 
 use futures::{Stream, poll};
 use tokio::sync::mpsc::{self, Receiver, Sender};
-use tonic::{Status, Streaming};
-use vmemkv_proto::ApiError;
-use vmemkv_secure::unwind::{caught, feed, feed_frames};
+use tonic::Status;
+use vmemkv_secure::unwind::{feed, feed_frames};
 
-use super::caller::{Caller, Stop};
-
-/// A frame of a batch.
-pub(super) trait Frame: Send + Sync + 'static {
-    /// Whether it stays in memory behind its first step, until it is answered.
-    const IS_KEPT: bool;
-
-    /// Refuses it as a whole, before anything is done with it.
-    fn check(&self) -> Result<(), ApiError>;
-    /// Waits for its first [portion](super::portion); answers how many operations that has.
-    fn first_portion(&self, caller: &Caller) -> impl Future<Output = usize> + Send;
-}
+use super::caller::{Caller, Gone, Stop};
 
 /// The answers of a stream, frame by frame.
 pub(crate) struct Ordered<T> {
@@ -56,96 +39,83 @@ impl<T> Stream for Ordered<T> {
     }
 }
 
-/// Answers each frame of a stream. `begin` is its first step, which is told the size of its first portion, may still refuse it,
-/// and returns the rest of it, which goes on beside the next frames.
-pub(super) fn answer_frames<Asked, Answer, Begin, First, Rest>(
-    caller: Caller,
-    frames: Streaming<Asked>,
-    begin: Begin,
-) -> Ordered<Answer>
-where
-    Asked: Frame,
-    Answer: Send + 'static,
-    Begin: Fn(Caller, Asked, usize, Sender<Result<Answer, Status>>) -> First + Send + 'static,
-    First: Future<Output = Result<Rest, Stop>> + Send + 'static,
-    Rest: Future<Output = ()> + Send + 'static,
-{
-    let (order, answers) = mpsc::channel(caller.node.config.limits.frames_in_flight);
-    vmemkv_trace::spawn(feed_frames(read_frames(caller, frames, begin, order.clone()), order));
-    Ordered { frames: answers, current: None }
+/// Where the task that reads a stream's frames lines up their answers.
+pub(super) struct Pipeline<T> {
+    pub(super) caller: Caller,
+    order: Sender<Receiver<Result<T, Status>>>,
 }
 
-async fn read_frames<Asked, Answer, Begin, First, Rest>(
-    caller: Caller,
-    mut frames: Streaming<Asked>,
-    begin: Begin,
-    order: Sender<Receiver<Result<Answer, Status>>>,
-) where
-    Asked: Frame,
-    Answer: Send + 'static,
-    Begin: Fn(Caller, Asked, usize, Sender<Result<Answer, Status>>) -> First + Send + 'static,
-    First: Future<Output = Result<Rest, Stop>> + Send + 'static,
-    Rest: Future<Output = ()> + Send + 'static,
-{
-    loop {
+impl<T: Send + 'static> Pipeline<T> {
+    /// Starts that task.
+    pub(super) fn start<F>(caller: Caller, read_frames: impl FnOnce(Self) -> F) -> Ordered<T>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (order, answers) = mpsc::channel(caller.node.config.limits.frames_in_flight);
+        vmemkv_trace::spawn(feed_frames(read_frames(Self { caller, order: order.clone() }), order));
+        Ordered { frames: answers, current: None }
+    }
+
+    /// Waits for the next frame; none at the end of the stream, or if nobody listens.
+    pub(super) async fn next<F>(
+        &self,
+        frame: impl Future<Output = Result<Option<F>, Status>>,
+    ) -> Result<Option<F>, Status> {
         let read = async {
-            if caller.holding.is_tight() {
+            if self.caller.holding.is_tight() {
                 // Until all but the last have been answered. An error: nobody listens, which is seen below.
-                drop(order.reserve_many(order.max_capacity()).await);
+                drop(self.order.reserve_many(self.order.max_capacity()).await);
             }
-            frames.message().await
+            frame.await
         };
-        let next = tokio::select! {
+        tokio::select! {
             biased;
-            () = order.closed() => return,
-            next = caller.unless_stopped(read) => next,
-        };
-        let (out, answer) = mpsc::channel(1);
-        let frame = match next.unwrap_or_else(|error| Err(error.to_status())) {
-            Ok(Some(frame)) => frame,
-            Ok(None) => return,
-            Err(status) => {
-                // The channel is new, so there is room.
-                let _ = out.try_send(Err(status));
-                let _ = order.send(answer).await;
-                return;
-            }
-        };
-        let (began, held) = (Instant::now(), caller.holding.take_request());
-        caller.node.pool.cold_limit.note_request(caller.holding.connection());
-        let checked = frame.check();
-        if order.send(answer).await.is_err() {
-            caller.count_gone();
-            return;
+            () = self.order.closed() => Ok(None),
+            next = self.caller.unless_stopped(read) => next.map_err(|error| error.to_status())?,
         }
-        let admitted = match checked {
-            // The frames behind it wait in the transport meanwhile.
-            Ok(()) => caller.while_listening(&order, frame.first_portion(&caller)).await,
-            Err(error) => Err(error.into()),
-        };
-        let portion = match admitted {
-            Ok(portion) => portion,
-            Err(Stop::Gone) => return caller.count_gone(),
-            Err(Stop::Failed(error)) => return caller.fail(&out, &error).await,
-        };
-        let first = begin(caller.clone(), frame, portion, out.clone());
-        match caught(first).await {
-            Ok(Ok(rest)) => {
-                let (node, held) = (Arc::clone(&caller.node), Asked::IS_KEPT.then_some(held));
-                let timed = async move {
-                    rest.await;
-                    drop(held);
-                    node.metrics.latency.count(began.elapsed());
-                };
-                let mut work = Box::pin(feed(timed, out));
-                // Most of what is read is in memory: to begin a task for it would take longer.
-                if poll!(&mut work).is_pending() {
-                    vmemkv_trace::spawn(work);
-                }
-            }
-            Ok(Err(Stop::Gone)) => return caller.count_gone(),
-            Ok(Err(Stop::Failed(error))) => return caller.fail(&out, &error).await,
-            Err(error) => return drop(out.send(Err(error.into())).await),
+    }
+
+    /// How many more frames may be under way.
+    pub(super) fn room(&self) -> usize {
+        if self.caller.holding.is_tight() { 0 } else { self.order.capacity() }
+    }
+
+    /// What `wait` gives, unless there is a reason to stop first.
+    pub(super) async fn wait<W>(&self, wait: impl Future<Output = W>) -> Result<W, Stop> {
+        self.caller.while_listening(&self.order, wait).await
+    }
+
+    /// A channel with room for so many answers, which are taken once all earlier channels have been dropped.
+    pub(super) async fn line_up(&self, room: usize) -> Result<Sender<Result<T, Status>>, Gone> {
+        let (out, answers) = mpsc::channel(room);
+        self.order.send(answers).await.map(|()| out).map_err(|_| Gone)
+    }
+
+    /// Ends the stream behind all its answers.
+    pub(super) async fn end(&self, status: Status) {
+        if let Ok(out) = self.line_up(1).await {
+            // The channel is new, so there is room.
+            let _ = out.try_send(Err(status));
         }
+    }
+
+    /// The same for a reason of the server's own.
+    pub(super) async fn stop(&self, stop: Stop) {
+        match stop {
+            Stop::Gone => self.caller.count_gone(),
+            Stop::Failed(error) => self.end(super::refused(&self.caller.node, &error)).await,
+        }
+    }
+}
+
+/// Lets the rest of a frame, which answers to `out`, go on beside the next frames.
+pub(super) async fn go_on_beside<T: Send + 'static>(
+    rest: impl Future<Output = ()> + Send + 'static,
+    out: Sender<Result<T, Status>>,
+) {
+    let mut work = Box::pin(feed(rest, out));
+    // It may have nothing to wait for: to begin a task for it would take longer.
+    if poll!(&mut work).is_pending() {
+        vmemkv_trace::spawn(work);
     }
 }
