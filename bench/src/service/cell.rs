@@ -18,6 +18,9 @@ use crate::output::Report;
 use crate::runner;
 use crate::system::{Device, Usage};
 
+/// Before a window of reads, every target is read for this part of its length, which does not count.
+const WARM_UP_PART: u32 = 10;
+
 /// What is measured.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Cell {
@@ -118,6 +121,10 @@ impl Cell {
         let length = Duration::from_secs_f64(self.seconds);
         rest::wait(length).await;
         let sizes = (usize::from(self.connections), usize::from(self.in_flight));
+        if !self.op.writes() {
+            // Some machines take back the page cache of a target while the others have their turns.
+            target.measure(plan, sizes, round, length / WARM_UP_PART).await?;
+        }
         let (before, began) = (Usage::now(&Device::default()), Instant::now());
         let tally = target.measure(plan, sizes, round, length).await?;
         let used = Usage::now(&Device::default()).since(&before);
