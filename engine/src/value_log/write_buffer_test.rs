@@ -213,5 +213,8 @@ fn a_record_that_has_left_memory_is_at_hand_for_a_second_at_most() {
     log.evict().unwrap();
     assert!(log.is_at_hand(at, &guard), "the kernel was asked again");
     clock.set(6000);
-    assert_eq!(log.is_at_hand(at, &guard), log.is_in_memory(at));
+    if log.is_in_memory(at) {
+        return println!("this file system does not evict: the test shows nothing");
+    }
+    assert!(!log.is_at_hand(at, &guard));
 }

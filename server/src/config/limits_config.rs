@@ -22,7 +22,7 @@ pub struct LimitsConfig {
     /// Most streams of one connection at a time.
     pub max_concurrent_streams: u32,
     /// Most frames of one BatchGet or BatchPut stream, or scans of one BatchScan stream, under way
-    /// at a time; more wait in the transport.
+    /// at a time; more wait in the transport, but for as many again that BatchGet reads ahead.
     pub frames_in_flight: usize,
     /// Operations a second that this server does on the keys of a prefix, whoever asks.
     pub prefixes: Vec<PrefixRate>,

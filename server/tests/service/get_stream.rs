@@ -97,3 +97,18 @@ async fn a_caller_may_send_its_frames_before_it_reads() {
         assert_eq!(values(&mut answers, id).await.len(), KEYS);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_lets_the_frames_finish_that_have_come() {
+    let fixture = Fixture::start().await;
+    fill(&mut fixture.client().await, "k", 100, 64 << 10).await;
+    let frames = vec![frame(1, "k", 100), frame(2, "k", 100), frame(3, "k", 1)];
+    let mut answers = send_at_once(&fixture, frames).await;
+    values(&mut answers, 1).await;
+    let rest = async move {
+        values(&mut answers, 2).await;
+        values(&mut answers, 3).await;
+        assert_eq!(answers.message().await.unwrap(), None);
+    };
+    tokio::join!(fixture.server.shutdown(), rest).0.unwrap();
+}

@@ -36,10 +36,10 @@ pub(super) fn serve(caller: Caller, frames: Streaming<v1::BatchGetRequest>) -> O
     Pipeline::start(caller, |pipeline| async move {
         let mut stream =
             GetStream { pipeline: &pipeline, lane: None, turns: Arc::new(Turns::new()) };
-        if let Err(stop) = stream.read(Intake::new(&pipeline, frames)).await {
-            // The frames before are answered if they can be; the caller hears of the first failure.
-            let _ = close(stream.lane.take()).await;
-            pipeline.stop(stop).await;
+        if let Err(stop) = stream.read(Intake::new(&pipeline.caller, frames)).await {
+            // A refusal says that the frames before it were answered: if they cannot be, the caller hears that instead.
+            let lane = stream.lane.filter(|_| !pipeline.caller.deadline.has_passed());
+            pipeline.stop(close(lane).await.err().unwrap_or(stop)).await;
         }
     })
 }
@@ -56,7 +56,8 @@ struct GetStream<'a> {
 impl GetStream<'_> {
     async fn read(&mut self, mut frames: Intake<'_>) -> Result<(), Stop> {
         loop {
-            let at_once = if self.may_go_on() { poll_immediate(frames.next()).await } else { None };
+            let is_due = frames.is_next_due() || self.may_go_on();
+            let at_once = if is_due { poll_immediate(frames.next()).await } else { None };
             if !matches!(at_once, Some(Ok(Some(_)))) {
                 frames.beside(close(self.lane.take())).await?;
             }
@@ -77,17 +78,15 @@ impl GetStream<'_> {
 
     /// Whether another frame may join the lane.
     fn may_go_on(&self) -> bool {
-        let Caller { node, deadline, holding, .. } = &self.pipeline.caller;
-        self.lane.is_some()
-            && !holding.is_tight()
-            && !deadline.has_passed()
-            && !node.stopping.is_cancelled()
+        let Caller { node, holding, .. } = &self.pipeline.caller;
+        self.lane.is_some() && !holding.is_tight() && !node.stopping.is_cancelled()
     }
 
     /// Answers a frame, or lets it go on by itself.
     async fn take(&mut self, frame: v1::BatchGetRequest, held: Held) -> Result<(), Stop> {
         let caller = &self.pipeline.caller;
         caller.node.pool.cold_limit.note_request(caller.holding.connection());
+        caller.check()?;
         check_batch_get(&frame)?;
         // Before its clock runs: that its caller is slow to read earlier frames does not make this one slow.
         if let Some(lane) = self.lane.as_mut().filter(|lane| lane.is_pause_due()) {
@@ -95,16 +94,15 @@ impl GetStream<'_> {
         }
         let began = Instant::now();
         let first_portion = self.first_portion(&frame).await?;
+        // Behind a frame that waits nothing is taken from the lane, and later frames would not get to the disk.
+        let is_in_front = !self.turns.has_waiters();
+        let burst = if is_in_front { BURST_PIECES } else { 1 };
         let lane = match &mut self.lane {
             Some(lane) => lane,
-            none => {
-                none.insert(Lane::new(caller.clone(), self.pipeline.line_up(BURST_PIECES).await?))
-            }
+            none => none.insert(Lane::new(caller.clone(), self.pipeline.line_up(burst).await?)),
         };
         let mut reader = FrameReader::begin(lane, frame, first_portion)?;
-        // Behind a frame that waits nothing is taken from the lane, and later frames would not get to the disk.
-        let is_finished =
-            !self.turns.has_waiters() && reader.read_at_hand(lane, &self.turns).await?;
+        let is_finished = is_in_front && reader.read_at_hand(lane, &self.turns).await?;
         let Some(lane) = self.lane.take_if(|_| !is_finished) else {
             caller.node.metrics.latency.count(began.elapsed());
             return Ok(());

@@ -75,11 +75,6 @@ impl<T: Send + 'static> Pipeline<T> {
         }
     }
 
-    /// How many more frames may be under way.
-    pub(super) fn room(&self) -> usize {
-        if self.caller.holding.is_tight() { 0 } else { self.order.capacity() }
-    }
-
     /// What `wait` gives, unless there is a reason to stop first.
     pub(super) async fn wait<W>(&self, wait: impl Future<Output = W>) -> Result<W, Stop> {
         self.caller.while_listening(&self.order, wait).await

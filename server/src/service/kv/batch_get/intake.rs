@@ -3,65 +3,78 @@
 //! A caller may send several frames before it reads an answer. If they stayed in the transport while an answer waits for it, each
 //! side would wait for the other.
 //!
-//! Invariants: frames keep their order; those that are read ahead count among the buffers, and are no more than the pipeline
-//! has room for; nothing is read behind an end or an error.
+//! Invariants: frames keep their order; those that are read ahead count among the buffers, and are `frames_in_flight` at most, one
+//! while the connection holds much; none is read ahead once the server stops, or behind an end or an error.
 
 use std::collections::VecDeque;
-use std::future::pending;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
+use futures::StreamExt as _;
 use tonic::{Status, Streaming};
 use vmemkv_proto::v1;
 use vmemkv_secure::Held;
 
-use crate::service::kv::pipeline::Pipeline;
+use crate::service::kv::caller::Caller;
 
 /// A frame and its memory; none at the end of the stream.
 type Next = Result<Option<(v1::BatchGetRequest, Held)>, Status>;
 
 /// See the module.
 pub(super) struct Intake<'a> {
-    pipeline: &'a Pipeline<Bytes>,
-    frames: Streaming<v1::BatchGetRequest>,
+    caller: &'a Caller,
+    /// None behind their end: the decoder holds as much as their largest.
+    frames: Option<Streaming<v1::BatchGetRequest>>,
     ahead: VecDeque<Next>,
-    has_ended: bool,
 }
 
 impl<'a> Intake<'a> {
-    pub(super) fn new(
-        pipeline: &'a Pipeline<Bytes>,
-        frames: Streaming<v1::BatchGetRequest>,
-    ) -> Self {
-        Self { pipeline, frames, ahead: VecDeque::new(), has_ended: false }
+    pub(super) fn new(caller: &'a Caller, frames: Streaming<v1::BatchGetRequest>) -> Self {
+        Self { caller, frames: Some(frames), ahead: VecDeque::new() }
+    }
+
+    /// Whether what comes next was read ahead, and need not wait for memory. A shutdown lets such frames finish.
+    pub(super) fn is_next_due(&self) -> bool {
+        self.ahead
+            .front()
+            .is_some_and(|next| !matches!(next, Ok(Some(_))) || !self.caller.holding.is_tight())
     }
 
     /// Waits for the next frame. Given up, it loses none.
     pub(super) async fn next(&mut self) -> Next {
         match self.ahead.pop_front() {
             Some(next) => next,
-            None => self.read().await,
+            None => poll_fn(|cx| self.poll_read(cx)).await,
         }
     }
 
     /// What `work` gives; reads ahead while that waits.
     pub(super) async fn beside<T>(&mut self, work: impl Future<Output = T>) -> T {
-        let read_ahead = async {
-            while !self.has_ended && self.ahead.len() < self.pipeline.room() {
-                let next = self.read().await;
+        let mut work = pin!(work);
+        poll_fn(|cx| {
+            let done = work.as_mut().poll(cx);
+            while done.is_pending() && self.has_room() {
+                let next = ready!(self.poll_read(cx));
                 self.ahead.push_back(next);
             }
-            pending().await
-        };
-        tokio::select! {
-            biased;
-            done = work => done,
-            never = read_ahead => never,
-        }
+            done
+        })
+        .await
     }
 
-    async fn read(&mut self) -> Next {
-        let next = self.frames.message().await;
-        self.has_ended = !matches!(next, Ok(Some(_)));
-        Ok(next?.map(|frame| (frame, self.pipeline.caller.holding.take_request())))
+    fn has_room(&self) -> bool {
+        let Caller { node, holding, .. } = self.caller;
+        let most = if holding.is_tight() { 1 } else { node.config.limits.frames_in_flight };
+        self.frames.is_some() && self.ahead.len() < most && !node.stopping.is_cancelled()
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+        let Some(frames) = &mut self.frames else { return Poll::Ready(Ok(None)) };
+        let next = ready!(frames.poll_next_unpin(cx)).transpose();
+        if !matches!(next, Ok(Some(_))) {
+            self.frames = None;
+        }
+        Poll::Ready(Ok(next?.map(|frame| (frame, self.caller.holding.take_request()))))
     }
 }

@@ -123,9 +123,11 @@ impl FrameReader {
     }
 
     async fn read_rest(&mut self, lane: &mut Lane, turns: &Turns) -> Result<(), Stop> {
+        // One that was begun has come here because it must wait.
+        let mut waiter = (self.checked_end > 0).then(|| turns.waiter());
         // Earlier frames do not wait with this one.
         lane.send_finished().await?;
-        let (mut flushed, mut waiter) = (Instant::now(), None);
+        let mut flushed = Instant::now();
         while !self.read_at_hand(lane, turns).await? {
             waiter.get_or_insert_with(|| turns.waiter());
             if self.waiting.is_empty() || flushed.elapsed() >= SLICE {
@@ -303,5 +305,27 @@ mod tests {
             answers
         })
         .await;
+    }
+
+    #[tokio::test]
+    async fn earlier_frames_are_sent_while_one_waits_for_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = GateDisk::new(Arc::new(OsDisk::new(dir.path())));
+        let node = node(Engine::open_on(disk.clone(), Options::for_tests()).unwrap());
+        let _sync = disk.close(Operation::Sync, "wal/");
+        node.engine().unwrap().put(b"k", b"v", &Condition::None).unwrap();
+        let ((out, mut pieces), turns) = (tokio::sync::mpsc::channel(1), Turns::new());
+        let mut lane = Lane::new(Caller::of(&node, &tonic::Request::new(())), out);
+        let mut read = async |key: &'static str| {
+            let frame = v1::BatchGetRequest { keys: vec![key.into()], ..Default::default() };
+            let mut reader = FrameReader::begin(&mut lane, frame, 1).unwrap();
+            (reader.read_at_hand(&mut lane, &turns).await.unwrap(), reader)
+        };
+        assert!(read("missing").await.0);
+        let (is_finished, reader) = read("k").await;
+        assert!(!is_finished && pieces.is_empty());
+        let mut rest = Box::pin(reader.finish(lane, &turns));
+        assert!(futures::poll!(&mut rest).is_pending() && turns.has_waiters());
+        assert!(pieces.try_recv().unwrap().is_ok());
     }
 }
