@@ -15,6 +15,7 @@ use vmemkv_proto::v1::kv_client::KvClient;
 use vmemkv_proto::v1::node_admin_client::NodeAdminClient;
 use vmemkv_proto::{peer, v1};
 use vmemkv_secure::{Channel, Wire};
+use vmemkv_server::Pinning;
 
 use crate::args::Globals;
 use crate::failure::{Failure, Result};
@@ -36,6 +37,8 @@ pub struct Context {
     pub globals: Globals,
     /// Where results go.
     pub output: Output,
+    /// What makes the runtime of the command.
+    pub pinning: Pinning,
     at_timeout: Arc<Mutex<Option<Failure>>>,
 }
 
@@ -43,7 +46,7 @@ impl Context {
     /// The context of a command with these flags.
     pub fn new(globals: Globals) -> Self {
         let output = Output::new(globals.json);
-        Self { globals, output, at_timeout: Arc::default() }
+        Self { globals, output, pinning: Pinning::default(), at_timeout: Arc::default() }
     }
 
     /// What to say if `--timeout` ends the command from now on: how far it has come, and what goes on without it.

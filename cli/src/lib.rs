@@ -59,10 +59,8 @@ where
 }
 
 fn start(cli: Cli, context: &Context) -> Result {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::io("start the runtime", &error))?;
+    let runtime =
+        context.pinning.runtime().map_err(|error| Failure::io("start the runtime", &error))?;
     let result = runtime.block_on(cmd::run(cli.command, context));
     traces::stop();
     // A thread that still waits for stdin must not hold the process.

@@ -44,6 +44,9 @@ pub struct Config {
     /// Most threads that wait for the disk on behalf of reads, and as many each on behalf of scans, of puts and of deletes.
     /// By default 16 for each processor that the process may use, up to 128.
     pub io_threads: usize,
+    /// On a machine of 2 to 4 processors that the process may use whole, each thread that serves connections keeps to one of
+    /// them. Switch it off where other programs keep a processor busy.
+    pub pin_workers: bool,
     /// Certificates; with them all ports speak TLS, and so do calls to routers and servers.
     pub tls: TlsSettings,
     /// Who may do what, by the tokens that callers show.
@@ -69,6 +72,7 @@ impl Default for Config {
             labels: BTreeMap::new(),
             grace_ms: 10_000,
             io_threads: (16 * available_parallelism().map_or(1, usize::from)).min(128),
+            pin_workers: true,
             tls: TlsSettings::default(),
             auth: AuthSettings::default(),
             reflection: true,

@@ -31,6 +31,7 @@ mod opening;
 mod operator_jobs;
 mod orders;
 mod ownership;
+mod pinning;
 mod rates;
 mod registration;
 mod server;
@@ -44,6 +45,7 @@ pub use config::{
 };
 pub use error::{Error, Result};
 pub use opening::OnOpening;
+pub use pinning::Pinning;
 pub use rates::PrefixRate;
 pub use server::{Registration, Server, StartOptions};
 pub use service::kv::BATCH_GET_MESSAGE_BYTES;

@@ -27,6 +27,7 @@ use crate::error::{Error, Result};
 use crate::layers::CallLayer;
 use crate::node::Node;
 use crate::opening::{OnOpening, open_engine};
+use crate::pinning::Pinning;
 use crate::{health, http, registration, service, shutdown};
 
 /// Longest message of services that ask for no token: their questions are short.
@@ -41,6 +42,8 @@ pub struct StartOptions {
     pub set_log_filter: Option<SetLogFilter>,
     /// Hears how far the opening of the data directory is.
     pub on_opening: Option<OnOpening>,
+    /// What has made the runtime, for [`Config::pin_workers`]; none: its threads are left alone.
+    pub pinning: Option<Pinning>,
 }
 
 /// Where a server is with its cluster.
@@ -141,6 +144,10 @@ impl Server {
             Self { node, grpc_addr, http_addr, node_id: 0, reporter, kill, grpc, tasks };
         server.node_id = open_engine(&server.node, options.on_opening).await?;
         let node = &server.node;
+        // Behind everything that counts the processors.
+        if let Some(pinning) = options.pinning.filter(|_| node.config.pin_workers) {
+            pinning.begin();
+        }
         server.tasks.extend([
             tokio::spawn(registration::run(Arc::clone(node))),
             tokio::spawn(registration::candidates::run(Arc::clone(node))),

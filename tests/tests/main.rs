@@ -16,6 +16,7 @@ mod import;
 mod kill;
 mod logs;
 mod moves;
+mod pinning;
 mod recover;
 mod repair;
 mod router_buffers;

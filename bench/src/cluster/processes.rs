@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use tokio::net::TcpSocket;
 use tokio::runtime::Runtime;
 use vmemkv_router::Router;
-use vmemkv_server::{Registration, Server};
+use vmemkv_server::{Pinning, Registration, Server, StartOptions};
 
 use crate::runner::{self, Measured};
 use crate::task::Task;
@@ -140,8 +140,10 @@ pub(crate) fn run_router(config: &vmemkv_router::Config) -> Result<()> {
 /// Task: a server, until it is killed. Answers its node id, once a router has registered it.
 pub(crate) fn run_server(config: &vmemkv_server::Config) -> Result<()> {
     log_problems();
-    Runtime::new()?.block_on(async {
-        let server = Server::start(config.clone()).await?;
+    let pinning = Pinning::default();
+    pinning.runtime()?.block_on(async {
+        let options = StartOptions { pinning: Some(pinning), ..StartOptions::default() };
+        let server = Server::start_with(config.clone(), options).await?;
         let mut registration = server.registration();
         let is_known = |now: &Registration| matches!(now, Registration::Registered { .. });
         drop(registration.wait_for(is_known).await?);

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use vmemkv_proto::{ApiError, v1};
 use vmemkv_router::{Prepared, Router};
 use vmemkv_secure::{TlsSettings, Wire};
-use vmemkv_server::{Registration, Server, StartOptions};
+use vmemkv_server::{Registration, Server};
 
 use super::auth::AuthArgs;
 use super::server::{path_text, set_tls, warn_if_open};
@@ -23,7 +23,6 @@ use crate::config::{FlagSettings, Loaded, Settings};
 use crate::context::{Context, kv_on};
 use crate::failure::{Failure, Result};
 use crate::opening::{Lines, OpeningView};
-use crate::output::Output;
 use crate::process::EndSignals;
 use crate::{logging, traces};
 
@@ -77,7 +76,7 @@ pub async fn run(args: &DevArgs, context: &Context) -> Result {
     }
     let tls = settings.router.tls.clone();
     let started = tokio::select! {
-        started = start(settings, context.output) => started?,
+        started = start(settings, context) => started?,
         name = signals.next() => return Err(Failure::failed(format!("ended by {name}"))),
     };
     let Service { router, server } = started;
@@ -206,7 +205,7 @@ struct Service {
 }
 
 /// Starts both, the router's gRPC port last.
-async fn start(settings: Settings, output: Output) -> Result<Service> {
+async fn start(settings: Settings, context: &Context) -> Result<Service> {
     warn_if_open(&settings.server);
     let options = vmemkv_router::StartOptions {
         set_log_filter: Some(logging::setter()),
@@ -223,7 +222,7 @@ async fn start(settings: Settings, output: Output) -> Result<Service> {
                 "another `vmemkv dev` runs on it; choose a directory with --data",
             )
     })?;
-    match start_server(settings.server, &prepared, output).await {
+    match start_server(settings.server, &prepared, context).await {
         Ok(server) => match prepared.serve().await {
             Ok(router) => Ok(Service { router, server }),
             Err(error) => Err(router::failure(&error)),
@@ -239,16 +238,13 @@ async fn start(settings: Settings, output: Output) -> Result<Service> {
 async fn start_server(
     mut config: vmemkv_server::Config,
     router: &Prepared,
-    output: Output,
+    context: &Context,
 ) -> Result<Server> {
     config.routers = vec![reachable(router.addresses().raft).to_string()];
     let wire = Wire::of_process(&config.tls).map_err(|error| Failure::usage(error.to_string()))?;
     let wire = wire.with_auth(&config.auth).map_err(|error| Failure::usage(error.to_string()))?;
-    let view = OpeningView::new(output, Lines::Notes);
-    let options = StartOptions {
-        set_log_filter: Some(logging::setter()),
-        on_opening: Some(view.on_opening()),
-    };
+    let view = OpeningView::new(context.output, Lines::Notes);
+    let options = server::start_options(&view, context);
     let server = view.during(Server::start_with(config, options)).await.map_err(|error| {
         server::failure(&error).with_hint_if(
             matches!(error, vmemkv_server::Error::Listen { .. }),

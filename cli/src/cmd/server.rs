@@ -88,10 +88,7 @@ pub async fn run(args: &ServerArgs, context: &Context) -> Result {
     warn_if_open(&config);
     let data = config.data.clone();
     let view = OpeningView::new(context.output, Lines::Log);
-    let options = StartOptions {
-        set_log_filter: Some(logging::setter()),
-        on_opening: Some(view.on_opening()),
-    };
+    let options = start_options(&view, context);
     let server = tokio::select! {
         server = view.during(Server::start_with(config, options)) => {
             server.map_err(|error| failure(&error))?
@@ -121,6 +118,15 @@ pub async fn run(args: &ServerArgs, context: &Context) -> Result {
         signals.end_at_next(output);
     });
     ended.await.map_err(|error| failure(&error))
+}
+
+/// What the server of this process gets beside its settings.
+pub(super) fn start_options(view: &OpeningView, context: &Context) -> StartOptions {
+    StartOptions {
+        set_log_filter: Some(logging::setter()),
+        on_opening: Some(view.on_opening()),
+        pinning: Some(context.pinning.clone()),
+    }
 }
 
 /// Reads the settings and starts the log.
