@@ -18,6 +18,7 @@ use vmemkv_proto::ApiError;
 use vmemkv_secure::Load;
 
 use self::cold_limit::ColdLimit;
+pub(crate) use self::relay::Length;
 use self::relay::Relay;
 
 /// Most long jobs of operators (verifications, checkpoints) at a time, and as many checksums.
@@ -149,6 +150,7 @@ impl IoPool {
     pub(crate) async fn hand_write(
         &self,
         class: Class,
+        length: Length,
         write: impl FnOnce() + Send + 'static,
     ) -> Result<(), ApiError> {
         let permit = self.room(class).await?;
@@ -158,7 +160,7 @@ impl IoPool {
             }
             drop(permit);
         });
-        self.writes.hand(job);
+        self.writes.hand(length, job);
         Ok(())
     }
 

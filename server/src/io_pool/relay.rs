@@ -1,31 +1,88 @@
 //! [`Relay`]: work that may block and seldom does, done by as few threads as keep up with it.
 //!
 //! A write takes microseconds; to wake a thread for it takes several times as long. So one thread is called for all that
-//! waits, and before each job it makes sure that another is on its way for the rest, in case this job blocks.
+//! waits. Before a job that may take long it makes sure that another is on its way for the rest. Behind [brief](Length::Brief)
+//! jobs it does so only once they have taken [`PATIENCE`] together: then they block, or are too many for one thread.
 //!
-//! Invariants: no job waits for the end of another; at most one thread is on its way; a job that was queued is run,
-//! whether or not its caller waits, unless the runtime ends or the system has no thread. Callers bound the queue.
+//! Invariants: no job waits for the end of a long one, nor for brief ones beyond the patience and [`LOOK_AFTER`]; at most one thread is
+//! on its way; a job that was queued is run, whether or not its caller waits, unless the runtime ends or the system has no
+//! thread. Callers bound the queue.
 
 use std::collections::VecDeque;
+use std::mem::{replace, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use vmemkv_secure::transport::turn;
 
+/// How long brief jobs may follow each other before a further thread is called for those that wait.
+const PATIENCE: Duration = Duration::from_millis(1);
+/// A timer sees to that if no job begins or comes. Not sooner, since it wakes threads too.
+const LOOK_AFTER: Duration = Duration::from_millis(4);
+/// So long one thread stays for more jobs. The runtime would call its threads in turn, each with cold caches.
+const STAY: Duration = Duration::from_millis(10);
+
+/// What a job is expected to take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Length {
+    /// No longer than to wake a thread, unless something is amiss.
+    Brief,
+    /// It may be more.
+    Long,
+}
+
 /// A queue in front of the runtime's threads for blocking work.
 #[derive(Clone, Default)]
-pub(super) struct Relay(Arc<Mutex<Queue>>);
+pub(super) struct Relay(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    queue: Mutex<Queue>,
+    /// Wakes the thread that has stayed.
+    called: Condvar,
+}
+
+struct Job {
+    length: Length,
+    work: Box<dyn FnOnce() + Send>,
+}
 
 #[derive(Default)]
 struct Queue {
-    jobs: VecDeque<Box<dyn FnOnce() + Send>>,
+    jobs: VecDeque<Job>,
     /// A thread was called, and has not begun yet.
     is_called: bool,
+    /// A thread without a job waits to be called.
+    has_stayed: bool,
+    /// Threads that are in a brief job.
+    in_brief: usize,
+    /// Since when there has always been one.
+    brief_since: Option<Instant>,
+    /// A timer is going to look at the jobs that wait.
+    is_watched: bool,
+}
+
+impl Queue {
+    /// The next job for a thread that has done one of length `done`, if any.
+    fn next_job(&mut self, done: Option<Length>) -> Option<Job> {
+        let job = self.jobs.pop_front();
+        let count = |length| usize::from(length == Some(Length::Brief));
+        self.in_brief = self.in_brief - count(done) + count(job.as_ref().map(|job| job.length));
+        self.brief_since =
+            (self.in_brief > 0).then(|| self.brief_since.unwrap_or_else(Instant::now));
+        job
+    }
+
+    /// Whether a thread is likely to be free sooner than another could be woken.
+    fn has_thread_soon(&self, now: Instant) -> bool {
+        self.brief_since.is_some_and(|since| now < since + PATIENCE)
+    }
 }
 
 impl Relay {
@@ -35,24 +92,36 @@ impl Relay {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<thread::Result<T>> {
         let (done, outcome) = oneshot::channel();
-        self.hand(move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
+        self.hand(Length::Long, move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
         outcome.await.ok()
     }
 
-    /// Has `job` run, and does not wait for that. It must not panic.
-    pub(super) fn hand(&self, job: impl FnOnce() + Send + 'static) {
-        self.queue().jobs.push_back(Box::new(job));
+    /// Has `work` run, and does not wait for that. It must not panic.
+    pub(super) fn hand(&self, length: Length, work: impl FnOnce() + Send + 'static) {
+        self.queue().jobs.push_back(Job { length, work: Box::new(work) });
         // Requests that have come with this one queue their jobs first.
         turn::when_over(Waker::from(Arc::new(CallOnDrop(self.clone(), Handle::current()))));
     }
 
-    /// Calls a thread, if jobs wait and none is on its way.
+    /// Calls a thread, if jobs wait and none is on its way or free soon.
     fn call(&self, runtime: &Handle) {
         let mut queue = self.queue();
-        if queue.jobs.is_empty() || std::mem::replace(&mut queue.is_called, true) {
+        if queue.jobs.is_empty() || queue.is_called {
             return;
         }
+        if queue.has_thread_soon(Instant::now()) {
+            if !replace(&mut queue.is_watched, true) {
+                drop(queue);
+                runtime.spawn(self.clone().watch());
+            }
+            return;
+        }
+        queue.is_called = true;
+        let has_stayed = queue.has_stayed;
         drop(queue);
+        if has_stayed {
+            return self.0.called.notify_one();
+        }
         let runner = Runner { relay: self.clone(), has_begun: false };
         let spawn = || runtime.spawn_blocking(move || runner.run());
         // It panics if the system has no thread to give. The runtime's own thread may be here, and must go on.
@@ -61,18 +130,47 @@ impl Relay {
         }
     }
 
-    /// Drops the jobs that wait, since no thread will come for them.
-    fn give_up(&self) {
-        let _dropped_without_the_lock = std::mem::take(&mut *self.queue());
+    async fn watch(self) {
+        tokio::time::sleep(LOOK_AFTER).await;
+        self.queue().is_watched = false;
+        self.call(&Handle::current());
     }
 
-    fn next_job(&self) -> Option<Box<dyn FnOnce() + Send>> {
-        self.queue().jobs.pop_front()
+    /// Drops the jobs that wait, since no thread will come for them.
+    fn give_up(&self) {
+        let mut queue = self.queue();
+        queue.is_called = false;
+        let jobs = take(&mut queue.jobs);
+        drop(queue);
+        drop(jobs);
+    }
+
+    /// Waits a while for a call, unless another thread does or is on its way; whether it has come.
+    fn stay(&self) -> bool {
+        let mut queue = self.queue();
+        if queue.is_called || replace(&mut queue.has_stayed, true) {
+            return false;
+        }
+        let waited = self.0.called.wait_timeout_while(queue, STAY, |queue| !queue.is_called);
+        let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        queue.has_stayed = false;
+        replace(&mut queue.is_called, false)
+    }
+
+    /// Does jobs until there is none.
+    fn work(&self, runtime: &Handle) {
+        let mut done = None;
+        loop {
+            let Some(Job { length, work }) = self.queue().next_job(done) else { return };
+            self.call(runtime);
+            work();
+            done = Some(length);
+        }
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
         // No job runs under it.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -102,9 +200,9 @@ impl Runner {
         self.has_begun = true;
         self.relay.queue().is_called = false;
         let runtime = Handle::current();
-        while let Some(job) = self.relay.next_job() {
-            self.relay.call(&runtime);
-            job();
+        self.relay.work(&runtime);
+        while self.relay.stay() {
+            self.relay.work(&runtime);
         }
     }
 }
@@ -119,62 +217,5 @@ impl Drop for Runner {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::mpsc;
-    use std::time::Duration;
-
-    use futures::FutureExt as _;
-    use futures::future::join_all;
-
-    use super::*;
-
-    const PATIENCE: Duration = Duration::from_secs(30);
-
-    #[tokio::test]
-    async fn no_job_waits_for_one_that_blocks() {
-        let relay = Relay::default();
-        // Each ends only once the one behind it has begun.
-        let mut before: Option<mpsc::Sender<()>> = None;
-        let jobs = (0..8).map(|number| {
-            let (tell, told) = mpsc::channel();
-            let before = before.replace(tell);
-            relay.run(move || {
-                let has_told = before.is_none_or(|before| before.send(()).is_ok());
-                has_told && (number == 7 || told.recv_timeout(PATIENCE).is_ok())
-            })
-        });
-        assert!(join_all(jobs).await.into_iter().all(|ended| ended.unwrap().unwrap()));
-    }
-
-    #[tokio::test]
-    async fn a_job_outlasts_its_caller_and_a_panic_is_its_own() {
-        let relay = Relay::default();
-        let (tell, told) = mpsc::channel();
-        assert!(relay.run(move || tell.send(())).now_or_never().is_none());
-        tokio::task::spawn_blocking(move || told.recv_timeout(PATIENCE)).await.unwrap().unwrap();
-        let (first, second) = tokio::join!(relay.run::<()>(|| panic!("planted")), relay.run(|| 7));
-        assert!(first.unwrap().is_err());
-        assert_eq!(second.unwrap().unwrap(), 7);
-    }
-
-    #[test]
-    fn jobs_are_dropped_with_the_runtime() {
-        let ended = tokio::runtime::Builder::new_current_thread().build().unwrap().handle().clone();
-        let (relay, held) = (Relay::default(), Arc::new(()));
-        let of_job = Arc::clone(&held);
-        let _within = ended.enter();
-        assert!(matches!(relay.run(move || drop(of_job)).now_or_never(), Some(None)));
-        assert_eq!(Arc::strong_count(&held), 1);
-    }
-
-    #[test]
-    fn no_job_is_left_by_a_runtime_that_ends_within_the_turn() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let (relay, held) = (Relay::default(), Arc::new(()));
-        let of_job = Arc::clone(&held);
-        runtime.block_on(async { relay.hand(move || drop(of_job)) });
-        assert_eq!(Arc::strong_count(&held), 2, "the turn is not over");
-        drop(runtime);
-        assert_eq!(Arc::strong_count(&held), 1);
-    }
-}
+#[path = "relay_test.rs"]
+mod tests;

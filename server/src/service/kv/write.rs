@@ -15,9 +15,12 @@ use vmemkv_secure::Holding;
 use vmemkv_trace::Trace;
 
 use crate::engine_error::{self, Effect};
-use crate::io_pool::{self, Class};
+use crate::io_pool::{self, Class, Length};
 use crate::node::Node;
 use crate::ownership::Admission;
+
+/// A value of at most so many bytes is stored in less time than a thread is woken.
+const BRIEF_VALUE_BYTES: usize = 4 << 10;
 
 /// Applies and logs a write. It is not durable yet: see [`Written::lsn`]. May block.
 pub(super) fn apply(
@@ -50,6 +53,7 @@ pub(super) async fn write(
     let engine = node.engine()?;
     let trace = Trace::current();
     let class = Class::of_writes(matches!(write, Write::Put(_)));
+    let length = length_of(&write);
     let (done, outcome) = oneshot::channel();
     let job = {
         let node = Arc::clone(node);
@@ -67,7 +71,7 @@ pub(super) async fn write(
             }
         }
     };
-    node.pool.hand_write(class, job).await?;
+    node.pool.hand_write(class, length, job).await?;
     let (written, logged, waiting) =
         vmemkv_trace::waiting(outcome).await.map_err(|_| io_pool::failed())??;
     drop(waiting);
@@ -78,6 +82,16 @@ pub(super) async fn write(
         error
     })?;
     Ok(written)
+}
+
+/// A condition may have to read a value from the disk.
+fn length_of(write: &Write) -> Length {
+    let is_large = matches!(write, Write::Put(put) if put.value.len() > BRIEF_VALUE_BYTES);
+    if is_large || !matches!(write.condition(), Asked::Always) {
+        Length::Long
+    } else {
+        Length::Brief
+    }
 }
 
 /// What a write may have changed if its answer gets lost.
