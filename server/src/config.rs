@@ -44,8 +44,8 @@ pub struct Config {
     /// Most threads that wait for the disk on behalf of reads, and as many each on behalf of scans, of puts and of deletes.
     /// By default 16 for each processor that the process may use, up to 128.
     pub io_threads: usize,
-    /// On a machine of 2 to 4 processors that the process may use whole, each thread that serves connections keeps to one of
-    /// them. Switch it off where other programs keep a processor busy.
+    /// While many single writes are under way, each thread that serves connections keeps to one processor. Only on a machine
+    /// of 2 to 4 processors, all of which the process may use.
     pub pin_workers: bool,
     /// Certificates; with them all ports speak TLS, and so do calls to routers and servers.
     pub tls: TlsSettings,

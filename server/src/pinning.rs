@@ -1,41 +1,50 @@
-//! [`Pinning`]: on a small machine each worker of the async runtime keeps to a processor of its own.
+//! [`Pinning`]: while a small machine is crowded with single writes, each worker of the async runtime keeps to a processor.
 //!
-//! The kernel queues a thread that is woken while all processors are busy, often behind its waker, and does not move it when
-//! another processor falls idle a moment later. So two workers take turns on one processor while the other one rests.
+//! A write passes through several threads. The kernel queues one that is woken while all processors are busy, and does not move it
+//! when another processor falls idle a moment later: two workers take turns on one while the other rests. But a pinned worker
+//! waits for milliseconds behind any program that keeps its processor busy, so it is free whenever no crowd waits anyway.
 //!
 //! Invariants: no two workers have the same processor; threads for blocking work have all, though a worker starts them; who cannot
-//! be pinned runs as before. A thread that a task starts by itself would inherit the pin, and a task that counts the processors finds
-//! one: do both in `spawn_blocking`, or before.
+//! be pinned runs as before. A thread that a task starts by itself would inherit the pin, and a task that counts the processors would
+//! find one: do both in `spawn_blocking`, or before the server serves.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::io;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use rustix::process::getpid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Machines on which workers are pinned. Among more processors the kernel finds an idle one, and a pin only keeps a worker
-/// behind whoever else has its processor.
+use crate::node::Node;
+use crate::service::KV_PATH;
+
+/// Machines on which workers are pinned. Among more processors the kernel is likely to find an idle one.
 const PROCESSORS: RangeInclusive<usize> = 2..=4;
+/// So many single writes under way for each processor, on average, are a crowd. It lasts until they are half as many.
+const CROWD: f64 = 8.0;
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 thread_local! {
-    /// This worker has had its turn to take a processor.
-    static HAS_CHOSEN: Cell<bool> = const { Cell::new(false) };
+    /// Which of the processors is this worker's.
+    static PLACE: OnceCell<usize> = const { OnceCell::new() };
+    static IS_PINNED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Makes a runtime whose workers a server may pin, if it is [started with](crate::StartOptions) this. Clones are the same.
 #[derive(Clone, Debug, Default)]
 pub struct Pinning(Arc<OnceLock<Processors>>);
 
-/// One for each worker.
-#[derive(Debug)]
+/// One for each worker. The atomics are relaxed: they order nothing.
+#[derive(Debug, Default)]
 struct Processors {
     numbers: Vec<usize>,
-    /// Relaxed: it orders nothing.
     taken: AtomicUsize,
+    is_crowded: AtomicBool,
 }
 
 impl Pinning {
@@ -44,43 +53,58 @@ impl Pinning {
         let (of_start, of_park) = (self.clone(), self.clone());
         Builder::new_multi_thread()
             .enable_all()
-            .on_thread_start(move || of_start.free_thread())
+            .on_thread_start(move || of_start.0.get().map_or((), |_| free_thread()))
             // Only workers park.
-            .on_thread_park(move || of_park.pin_worker())
+            .on_thread_park(move || of_park.0.get().map_or((), Processors::place_worker))
             .build()
     }
 
-    /// Has each worker of the caller's runtime take a processor when it next has nothing to do, if the machine is one for that.
-    pub(crate) fn begin(&self) {
-        let Some(all) = of_process() else { return };
-        let numbers = numbers(&all);
-        if pays(Handle::current().metrics().num_workers(), numbers.len()) {
-            tracing::debug!(processors = ?numbers, "each worker keeps to a processor");
-            self.0.get_or_init(|| Processors { numbers, taken: AtomicUsize::new(0) });
+    /// Tells the workers when to keep to their processors, until it is dropped. Ends at once if the machine is none for pins.
+    pub(crate) async fn follow(self, node: Arc<Node>) {
+        let numbers = of_process().map(|all| numbers(&all)).unwrap_or_default();
+        if !pays(Handle::current().metrics().num_workers(), numbers.len()) {
+            return;
         }
-    }
-
-    fn pin_worker(&self) {
-        if let Some(Processors { numbers, taken }) = self.0.get()
-            && !HAS_CHOSEN.replace(true)
-            && let Some(&number) = numbers.get(taken.fetch_add(1, Ordering::Relaxed))
-        {
-            let mut own = CpuSet::new();
-            own.set(number);
-            keep_to(&own);
-        }
-    }
-
-    fn free_thread(&self) {
-        if let Some(all) = self.0.get().and_then(|_| of_process()) {
-            keep_to(&all);
+        let processors = self.0.get_or_init(|| Processors { numbers, ..Processors::default() });
+        let writes = ["Put", "Delete"].map(|name| node.metrics.method(&format!("{KV_PATH}{name}")));
+        let time_us = || writes.iter().map(|method| method.time_us.load(Relaxed)).sum::<u64>();
+        loop {
+            let (before_us, began) = (time_us(), Instant::now());
+            tokio::time::sleep(LOOK_EVERY).await;
+            // Little's law.
+            let under_way = (time_us() - before_us) as f64 / began.elapsed().as_micros() as f64;
+            let was_crowded = processors.is_crowded.load(Relaxed);
+            let is_crowded = is_crowd(under_way, processors.numbers.len(), was_crowded);
+            processors.is_crowded.store(is_crowded, Relaxed);
         }
     }
 }
 
-/// Whether to pin. With fewer workers than processors, as under a quota, others have the rest, and nobody knows which.
+impl Processors {
+    /// Pins or frees the calling worker.
+    fn place_worker(&self) {
+        let is_crowded = self.is_crowded.load(Relaxed);
+        if IS_PINNED.replace(is_crowded) == is_crowded {
+            return;
+        }
+        let place = PLACE.with(|place| *place.get_or_init(|| self.taken.fetch_add(1, Relaxed)));
+        let Some(&number) = self.numbers.get(place).filter(|_| is_crowded) else {
+            return free_thread();
+        };
+        let mut own = CpuSet::new();
+        own.set(number);
+        keep_to(&own);
+    }
+}
+
+/// Whether a machine is one for pins. With fewer workers than processors, as under a quota, others have the rest, and nobody
+/// knows which.
 fn pays(workers: usize, processors: usize) -> bool {
     workers == processors && PROCESSORS.contains(&processors)
+}
+
+fn is_crowd(under_way: f64, processors: usize, was_crowded: bool) -> bool {
+    under_way / processors as f64 >= if was_crowded { CROWD / 2.0 } else { CROWD }
 }
 
 /// The processors of the main thread, which is never pinned.
@@ -92,6 +116,12 @@ fn numbers(processors: &CpuSet) -> Vec<usize> {
     (0..CpuSet::MAX_CPU).filter(|number| processors.is_set(*number)).collect()
 }
 
+fn free_thread() {
+    if let Some(all) = of_process() {
+        keep_to(&all);
+    }
+}
+
 fn keep_to(processors: &CpuSet) {
     if let Err(error) = sched_setaffinity(None, processors) {
         tracing::debug!(%error, "a thread stays on the processors that it had");
@@ -100,9 +130,8 @@ fn keep_to(processors: &CpuSet) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Barrier;
+    use std::sync::{Barrier, mpsc};
 
-    use futures::future::try_join_all;
     use tokio::task::spawn_blocking;
 
     use super::*;
@@ -115,14 +144,15 @@ mod tests {
     fn of_workers(runtime: &Runtime) -> Vec<Vec<usize>> {
         let count = runtime.metrics().num_workers();
         let all_busy = Arc::new(Barrier::new(count));
-        let tasks = (0..count).map(|_| {
-            let all_busy = Arc::clone(&all_busy);
+        let ask_another = |_| {
+            let (all_busy, (tell, told)) = (Arc::clone(&all_busy), mpsc::channel());
             runtime.spawn(async move {
+                tell.send(of_thread()).unwrap();
                 all_busy.wait();
-                of_thread()
-            })
-        });
-        let mut found = runtime.block_on(try_join_all(tasks)).unwrap();
+            });
+            told.recv_timeout(Duration::from_secs(60)).unwrap()
+        };
+        let mut found: Vec<_> = (0..count).map(ask_another).collect();
         found.sort();
         found
     }
@@ -136,19 +166,28 @@ mod tests {
     }
 
     #[test]
-    fn workers_have_a_processor_each_and_the_threads_that_they_start_have_all() {
+    fn a_crowd_lasts_until_it_is_half_as_large() {
+        assert!(!is_crowd(15.9, 2, false) && is_crowd(16.0, 2, false));
+        assert!(is_crowd(8.0, 2, true) && !is_crowd(7.9, 2, true));
+        assert!(!is_crowd(16.0, 4, false));
+    }
+
+    #[test]
+    fn in_a_crowd_workers_have_a_processor_each_and_the_threads_that_they_start_have_all() {
         let (pinning, all) = (Pinning::default(), of_thread());
         let runtime = pinning.runtime().unwrap();
         let free = vec![all.clone(); runtime.metrics().num_workers()];
-        assert_eq!(of_workers(&runtime), free, "nobody has asked");
-
-        // Whatever the machine is.
-        pinning.0.set(Processors { numbers: all.clone(), taken: 0.into() }).unwrap();
         let pinned: Vec<_> = all.iter().take(free.len()).map(|number| vec![*number]).collect();
-        // A worker that finds its next task at once has not parked.
-        assert!((0..100_000).any(|_| of_workers(&runtime) == pinned));
+        // Whatever the machine is.
+        let processors = Processors { numbers: all.clone(), ..Processors::default() };
+        let processors = pinning.0.get_or_init(|| processors);
+        assert_eq!(of_workers(&runtime), free);
+        for (is_crowded, expected) in [(true, &pinned), (false, &free), (true, &pinned)] {
+            processors.is_crowded.store(is_crowded, Relaxed);
+            // A worker that finds its next task at once has not parked.
+            assert!((0..100_000).any(|_| of_workers(&runtime) == *expected), "{is_crowded}");
+        }
         let started = runtime.spawn(async { spawn_blocking(of_thread).await });
         assert_eq!(runtime.block_on(started).unwrap().unwrap(), all);
-        assert_eq!(of_thread(), all);
     }
 }

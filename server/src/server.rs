@@ -77,7 +77,7 @@ pub struct Server {
     /// Cuts all connections.
     kill: CancellationToken,
     grpc: JoinHandle<()>,
-    /// Registration, health, HTTP.
+    /// Registration, health, HTTP, pins.
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -144,9 +144,8 @@ impl Server {
             Self { node, grpc_addr, http_addr, node_id: 0, reporter, kill, grpc, tasks };
         server.node_id = open_engine(&server.node, options.on_opening).await?;
         let node = &server.node;
-        // Behind everything that counts the processors.
         if let Some(pinning) = options.pinning.filter(|_| node.config.pin_workers) {
-            pinning.begin();
+            server.tasks.push(tokio::spawn(pinning.follow(Arc::clone(node))));
         }
         server.tasks.extend([
             tokio::spawn(registration::run(Arc::clone(node))),

@@ -66,12 +66,23 @@ async fn nobody_is_called_behind_a_brief_job_until_the_patience_is_over() {
 }
 
 #[tokio::test]
-async fn a_thread_that_has_stayed_is_called_and_no_other() {
+async fn a_thread_that_has_stayed_is_woken_and_no_other() {
     let relay = Relay::default();
-    relay.queue().has_stayed = true;
-    let mut done = hand(&relay, Length::Brief, || ());
-    timeout(STAY, &mut done).await.unwrap_err();
-    assert!(relay.queue().is_called);
+    // It stays for longer than any other, and does no job.
+    let stayed = tokio::task::spawn_blocking({
+        let relay = relay.clone();
+        move || {
+            let mut queue = relay.queue();
+            queue.has_stayed = true;
+            drop(relay.0.called.wait_timeout_while(queue, 2 * HANGS, |queue| !queue.is_called));
+        }
+    });
+    while !relay.queue().has_stayed {
+        sleep(PATIENCE).await;
+    }
+    let done = hand(&relay, Length::Brief, || ());
+    timeout(HANGS, stayed).await.unwrap().unwrap();
+    timeout(STAY, done).await.unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

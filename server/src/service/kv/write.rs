@@ -127,3 +127,25 @@ pub(super) fn condition(asked: &Asked) -> Condition {
 pub(super) fn hold_met(holding: &Holding, met: Option<&[u8]>) -> Result<(), ApiError> {
     met.map_or(Ok(()), |value| holding.hold_answer(value.len()))
 }
+
+#[cfg(test)]
+mod tests {
+    use vmemkv_proto::convert::Delete;
+
+    use super::*;
+
+    #[test]
+    fn only_a_small_write_without_a_condition_is_brief() {
+        let put = |bytes, condition| {
+            let value = vec![0; bytes].into();
+            length_of(&Write::Put(Put { key: "key".into(), value, condition, ttl_ms: None }))
+        };
+        let delete = |condition| length_of(&Write::Delete(Delete { key: "key".into(), condition }));
+        assert_eq!(
+            [put(BRIEF_VALUE_BYTES, Asked::Always), delete(Asked::Always)],
+            [Length::Brief; 2]
+        );
+        assert_eq!(put(BRIEF_VALUE_BYTES + 1, Asked::Always), Length::Long);
+        assert_eq!([put(0, Asked::IfAbsent), delete(Asked::IfPresent)], [Length::Long; 2]);
+    }
+}
