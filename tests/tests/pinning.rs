@@ -4,14 +4,16 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
 use futures::future::try_join_all;
-use vmemkv_proto::v1::PutRequest;
 use vmemkv_proto::v1::kv_client::KvClient;
+use vmemkv_proto::v1::{GetRequest, PutRequest};
 use vmemkv_tests::{Dev, folder, turn};
 
 const VMEMKV: &str = env!("CARGO_BIN_EXE_vmemkv-under-test");
 const PATIENCE: Duration = Duration::from_secs(60);
 const CROWD: usize = 512;
+const CONNECTIONS: usize = 8;
 
 /// The processors that a thread may use, as bits in hexadecimal, by its `status`.
 fn allowed(status: &str) -> Option<&str> {
@@ -23,19 +25,32 @@ fn count(allowed: &str) -> usize {
         as usize
 }
 
-/// Has so many write for a second; then the processors of each thread that has not `all`.
-async fn pins_after_writes(dev: &Dev, writers: usize, all: &str) -> Result<Vec<String>> {
-    let client = KvClient::connect(format!("http://{}", dev.server)).await?;
+#[derive(Clone, Copy, Debug)]
+enum Call {
+    Put,
+    Get,
+}
+
+/// Has a crowd call for a second, which wakes every worker; then the processors of each thread that has not `all`.
+async fn pins_after(call: Call, dev: &Dev, all: &str) -> Result<Vec<String>> {
+    let connect = |_| KvClient::connect(format!("http://{}", dev.server));
+    let clients = try_join_all((0..CONNECTIONS).map(connect)).await?;
     let until = Instant::now() + Duration::from_secs(1);
-    let write = async |writer: usize| {
-        let (mut client, key) = (client.clone(), writer.to_string());
-        let request = PutRequest { key: key.into(), ..PutRequest::default() };
+    let caller = async |number: usize| {
+        let (mut client, key) =
+            (clients[number % CONNECTIONS].clone(), Bytes::from(number.to_string()));
         while Instant::now() < until {
-            client.put(request.clone()).await?;
+            let key = key.clone();
+            match call {
+                Call::Put => {
+                    client.put(PutRequest { key, ..PutRequest::default() }).await.map(drop)
+                }
+                Call::Get => client.get(GetRequest { key, route: None }).await.map(drop),
+            }?;
         }
         anyhow::Ok(())
     };
-    try_join_all((0..writers).map(|writer| write(writer + 1))).await?;
+    try_join_all((0..CROWD).map(caller)).await?;
     let mut pins = Vec::new();
     for thread in fs::read_dir(format!("/proc/{}/task", dev.pid()))? {
         // It may have ended.
@@ -57,22 +72,21 @@ async fn workers_have_a_processor_each_while_writes_crowd_unless_that_is_switche
 
     let dev = Dev::start_with(VMEMKV, folder.path(), &[], &[workers])?;
     let in_crowd = if (2..=4).contains(&count(all)) { count(all) } else { 0 };
-    // Three writers are no crowd, and wake every worker sooner or later.
-    for (writers, expected) in [(CROWD, in_crowd), (3, 0)] {
+    for (call, expected) in [(Call::Put, in_crowd), (Call::Get, 0)] {
         let began = Instant::now();
         loop {
-            let pins = pins_after_writes(&dev, writers, all).await?;
+            let pins = pins_after(call, &dev, all).await?;
             let is_own = |pin: &String| pins.iter().filter(|other| *other == pin).count() == 1;
             if pins.len() == expected && pins.iter().all(|pin| count(pin) == 1 && is_own(pin)) {
                 break;
             }
-            ensure!(began.elapsed() < PATIENCE, "{writers} writers, and these pins: {pins:?}");
+            ensure!(began.elapsed() < PATIENCE, "{call:?} leaves these pins: {pins:?}");
         }
     }
     dev.kill()?;
 
     let off = ("VMEMKV_SERVER__PIN_WORKERS", "false");
     let dev = Dev::start_with(VMEMKV, folder.path(), &[], &[workers, off])?;
-    assert_eq!(pins_after_writes(&dev, CROWD, all).await?, [""; 0]);
+    assert_eq!(pins_after(Call::Put, &dev, all).await?, [""; 0]);
     Ok(())
 }
