@@ -12,6 +12,7 @@ use super::sorted_region::{Block, Vicinity};
 pub(crate) struct Approach<'a> {
     bundle: &'a Bundle,
     hash: u64,
+    asks_filter: bool,
     /// Where the key is, if it is in the sorted region.
     vicinity: Option<Vicinity>,
     /// The same, more closely.
@@ -21,19 +22,29 @@ pub(crate) struct Approach<'a> {
 }
 
 impl<'a> Approach<'a> {
-    /// First step, for a key with this hash.
+    /// First step, for a key with this hash. Without the filter a key that is there is found sooner, and one that is not, later.
     #[inline]
-    pub(crate) fn new(bundle: &'a Bundle, hash: u64) -> Self {
+    pub(crate) fn new(bundle: &'a Bundle, hash: u64, asks_filter: bool) -> Self {
         bundle.recent().for_each(|region| region.expect(hash));
-        bundle.sorted.expect(hash);
-        Self { bundle, hash, vicinity: None, block: None, candidates: 0 }
+        if asks_filter {
+            bundle.sorted.expect(hash);
+        }
+        Self { bundle, hash, asks_filter, vicinity: None, block: None, candidates: 0 }
     }
 
     /// Second step: finds where in the index the key is.
     #[inline]
     pub(crate) fn find_vicinity(&mut self, key: &[u8]) {
         self.bundle.recent().for_each(|region| region.expect_node(self.hash));
-        self.vicinity = self.bundle.sorted.vicinity_with(self.hash, key);
+        let sorted = &self.bundle.sorted;
+        let may_be_there = !self.asks_filter || sorted.may_contain(self.hash);
+        self.vicinity = if may_be_there { sorted.vicinity_of(key) } else { None };
+    }
+
+    /// Whether the second step has shown that the sorted region lacks the key.
+    #[inline]
+    pub(crate) fn is_ruled_out(&self) -> bool {
+        self.vicinity.is_none()
     }
 
     /// Third step: finds its block.
@@ -54,7 +65,10 @@ impl<'a> Approach<'a> {
     /// Last step: the newest entry of the key, which may be a tombstone.
     #[inline]
     pub(crate) fn entry(&self, key: &[u8]) -> Option<Entry> {
-        let recent = self.bundle.recent().find_map(|region| region.find_hashed(self.hash, key));
+        let Bundle { active, frozen, .. } = self.bundle;
+        let recent = active
+            .find_hashed(self.hash, key)
+            .or_else(|| frozen.as_ref()?.find_hashed(self.hash, key));
         match (recent, self.block) {
             (Some(cell), _) => Some(cell.load()),
             (None, Some(block)) => block.find(self.candidates, key).map(|index| block.entry(index)),
@@ -100,9 +114,9 @@ mod tests {
                 let active = region((0..1000).step_by(7), 20_000);
                 let sorted = Arc::new(sorted(filter.clone()));
                 let bundle = Bundle { active, frozen, sorted };
-                for number in 0..1100 {
+                for (number, asks_filter) in (0..1100).flat_map(|it| [(it, false), (it, true)]) {
                     let key = key(number);
-                    let mut approach = Approach::new(&bundle, key_hash(&key));
+                    let mut approach = Approach::new(&bundle, key_hash(&key), asks_filter);
                     approach.find_vicinity(&key);
                     approach.find_block(&key);
                     approach.find_place();

@@ -7,17 +7,19 @@ use smallvec::SmallVec;
 
 use crate::core::Core;
 use crate::error::Result;
-use crate::index::{Approach, Entry, Slot, key_hash};
+use crate::index::{Approach, Entry, ShardTable, Slot, key_hash};
 use crate::store::Store;
 use crate::sync::WordIndex;
-use crate::sync::epoch;
-use crate::value_log::{Access, Fetch, Location};
+use crate::sync::epoch::{self, Guard};
+use crate::value_log::{Access, Fetch, Fetched, Half, Location};
 
 /// Keys that are looked up side by side. More would push what comes first out of the processor's cache; a drive answers
 /// so many reads at once.
 const TOGETHER: usize = 64;
+/// If the filter rules out none of the first so many, it is not asked about the others.
+const SAMPLED: usize = 8;
 /// So many keys before it is read, the rest of a record is asked for.
-const AHEAD: usize = 4;
+const AHEAD: usize = 2;
 /// Bytes of values that the disk is asked for ahead.
 const MOST_BYTES: u64 = 4 << 20;
 
@@ -84,16 +86,11 @@ impl Core {
         let table = self.store.table.view(&guard);
         let mut all = [Sought::default(); TOGETHER];
         let all = &mut all[..keys.len()];
-        for (sought, key) in all.iter_mut().zip(keys) {
-            let key = key.as_ref();
-            sought.hash = key_hash(key);
-            self.stripes.expect(WordIndex::of_hash(sought.hash));
-            let shard = table.find(key).filter(|shard| shard.gate.serves());
-            sought.approach = shard
-                .filter(|_| Store::check_key(key).is_ok())
-                .map(|shard| Approach::new(shard.view(&guard), sought.hash));
-        }
-        approaches(all, keys).for_each(|(approach, key)| approach.find_vicinity(key));
+        let sampled = keys.len().min(SAMPLED);
+        let (sample, rest) = all.split_at_mut(sampled);
+        self.approach(table, sample, &keys[..sampled], true, &guard);
+        let filter_pays = approaches(sample, keys).any(|(approach, _)| approach.is_ruled_out());
+        self.approach(table, rest, &keys[sampled..], filter_pays, &guard);
         approaches(all, keys).for_each(|(approach, key)| approach.find_block(key));
         approaches(all, keys).for_each(|(approach, _)| approach.find_place());
         let mut fetch = Fetch::default();
@@ -102,51 +99,59 @@ impl Core {
             sought.entry =
                 sought.approach.as_ref().and_then(|approach| approach.entry(key.as_ref()));
             if let Some(Slot::Value(at)) = sought.entry.map(Entry::decode) {
-                if !reads || asked_bytes >= MOST_BYTES {
-                    records.push(Location(at));
-                } else if self.store.value_log.expect(Location(at), &mut fetch) {
-                    sought.is_fetched = true;
+                sought.is_fetched = reads
+                    && asked_bytes < MOST_BYTES
+                    && self.store.value_log.expect(Location(at), &mut fetch);
+                if sought.is_fetched {
                     asked_bytes += Location(at).allocated();
+                } else {
+                    records.push(Location(at));
                 }
             }
         }
         let fetched = fetch.finish();
         // In a loop of their own: each misses the TLB, and only those that follow closely wait for that side by side.
-        records.iter().for_each(|record| self.store.value_log.prefetch(*record));
+        records.iter().for_each(|record| self.store.value_log.prefetch_ends(*record));
+        let prefetch = |place: usize, half| {
+            let soon = all.get(place).and_then(|soon| soon.entry);
+            if let Some(Slot::Value(at)) = soon.map(Entry::decode) {
+                self.store.value_log.prefetch_half(Location(at), half);
+            }
+        };
+        for place in 0..AHEAD {
+            prefetch(place, Half::First);
+            prefetch(place, Half::Second);
+        }
         let (mut later, mut buffer) = (Vec::new(), Vec::new());
         let (mut hits, mut misses) = (0, 0);
         for ((sought, key), number) in all.iter().zip(keys).zip(first..) {
-            let soon = all.get(number - first + AHEAD).and_then(|soon| soon.entry);
-            if let Some(Slot::Value(at)) = soon.map(Entry::decode) {
-                self.store.value_log.prefetch_rest(Location(at));
-            }
-            let slot = sought.entry.map(Entry::decode);
-            let takes_long = || match slot {
-                Some(Slot::Value(at)) => {
-                    !reads && !self.store.value_log.is_at_hand(Location(at), &guard)
+            // Half before and half behind the look at this record: the processor has work while each comes.
+            prefetch(number - first + AHEAD, Half::First);
+            let (key, slot) = (key.as_ref(), sought.entry.map(Entry::decode));
+            let hot = match slot {
+                Some(Slot::Value(at)) if !sought.is_fetched => {
+                    self.store.value_log.view_hot(Location(at), key, &mut buffer, &guard)
                 }
-                _ => false,
+                _ => None,
             };
-            if sought.approach.is_none() || takes_long() {
-                later.push(number);
-                continue;
-            }
-            let access = match slot {
-                _ if !reads => Access::AtHand,
-                Some(Slot::Value(at)) if sought.is_fetched => {
-                    fetched.shown(Location(at)).map_or(Access::Fetched, Access::Read)
-                }
-                _ => Access::Point,
-            };
-            let view = match &slot {
-                Some(slot) => self.store.view_slot(key.as_ref(), slot, access, &mut buffer, &guard),
-                None => Ok(None),
-            };
-            let value = match view {
-                Ok(value) => value,
-                Err(error) => {
-                    show(number, Err(error));
+            prefetch(number - first + AHEAD, Half::Second);
+            let value = if hot.is_some() {
+                hot
+            } else {
+                let Some(access) = self.access_to(sought, reads.then_some(&fetched), &guard) else {
+                    later.push(number);
                     continue;
+                };
+                let view = match &slot {
+                    Some(slot) => self.store.view_slot(key, slot, access, &mut buffer, &guard),
+                    None => Ok(None),
+                };
+                match view {
+                    Ok(value) => value,
+                    Err(error) => {
+                        show(number, Err(error));
+                        continue;
+                    }
                 }
             };
             // Behind the look at the value, as everywhere.
@@ -160,6 +165,46 @@ impl Core {
         }
         self.count_gets(hits, misses);
         later
+    }
+
+    /// Takes the first two steps of the look-ups.
+    fn approach<'a>(
+        &self,
+        table: &'a ShardTable,
+        all: &mut [Sought<'a>],
+        keys: &[impl AsRef<[u8]>],
+        asks_filter: bool,
+        guard: &'a Guard,
+    ) {
+        for (sought, key) in all.iter_mut().zip(keys) {
+            let key = key.as_ref();
+            sought.hash = key_hash(key);
+            self.stripes.expect(WordIndex::of_hash(sought.hash));
+            let shard = table.find(key).filter(|shard| shard.gate.serves());
+            sought.approach = shard
+                .filter(|_| Store::check_key(key).is_ok())
+                .map(|shard| Approach::new(shard.view(guard), sought.hash, asks_filter));
+        }
+        approaches(all, keys).for_each(|(approach, key)| approach.find_vicinity(key));
+    }
+
+    /// How the value of a key is read now; `None`: later. Without `fetched` nothing may wait for the disk.
+    fn access_to<'a>(
+        &self,
+        sought: &Sought<'_>,
+        fetched: Option<&'a Fetched>,
+        guard: &Guard,
+    ) -> Option<Access<'a>> {
+        sought.approach?;
+        match (sought.entry.map(Entry::decode), fetched) {
+            (Some(Slot::Value(at)), None) => {
+                self.store.value_log.is_at_hand(Location(at), guard).then_some(Access::AtHand)
+            }
+            (Some(Slot::Value(at)), Some(fetched)) if sought.is_fetched => {
+                Some(fetched.shown(Location(at)).map_or(Access::Fetched, Access::Read))
+            }
+            _ => Some(Access::Point),
+        }
     }
 }
 

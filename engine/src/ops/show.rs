@@ -202,7 +202,7 @@ impl Core {
         if let Some(found) = self.store.value_log.view_at_once(at, key, &mut path.reader, guard) {
             // Only behind a record that was read where it lies: then the next is likely to be in memory, too.
             if let (Some(ahead), false) = (ahead, keys_only) {
-                self.store.value_log.prefetch_rest_near(ahead);
+                self.store.value_log.prefetch_rest(ahead);
             }
             return Ok(found);
         }

@@ -8,12 +8,14 @@ pub(crate) mod epoch;
 pub(crate) mod explore;
 #[cfg(shuttle)]
 mod explored;
+mod load_words;
 mod prefetch;
 pub(crate) mod primitives;
 mod published;
 mod stripes;
 
 pub(crate) use bell::Bell;
-pub(crate) use prefetch::{prefetch, prefetch_far};
+pub(crate) use load_words::load_words;
+pub(crate) use prefetch::prefetch;
 pub(crate) use published::Published;
 pub(crate) use stripes::{Held, Stripes, WordIndex};

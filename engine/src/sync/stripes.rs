@@ -104,6 +104,7 @@ impl Stripes {
 
     /// The LSN that a reader must see durable before it shows what it has copied. The caller
     /// copied first; call this after.
+    #[inline]
     pub(crate) fn settle(&self, word: WordIndex) -> Lsn {
         // Orders the caller's copy before the load. Pairs with the Release stores in `begin` and
         // `commit`: whoever saw a writer's change also sees its in-flight bit, or a later word.

@@ -95,8 +95,6 @@ impl ValueLog {
             && !self.base_is_resident_by(segment, within, at, is_there);
         if is_cold {
             self.ask_disk(&self.get_admission, segment, &[at], fetch);
-        } else {
-            self.prefetch(at);
         }
         is_cold
     }

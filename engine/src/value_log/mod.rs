@@ -44,6 +44,7 @@ mod placement;
 #[cfg(all(test, not(shuttle)))]
 mod pressure;
 mod read;
+mod read_hot;
 mod read_policy;
 mod reclaim;
 mod record;
@@ -84,6 +85,7 @@ pub(crate) use self::location::{Location, RECORD_ALIGN};
 pub(crate) use self::once::{Adopted, Stored, Unsynced};
 pub(crate) use self::open::check_files;
 pub(crate) use self::read::View;
+pub(crate) use self::read_hot::Half;
 pub(crate) use self::read_policy::{Access, is_large};
 pub(crate) use self::reclaim::SegmentUse;
 pub(crate) use self::record::{
@@ -173,11 +175,18 @@ impl ValueLog {
         let Some(segment) = self.segment(number) else {
             return wrong("the index points into a segment that is not there");
         };
-        let first = u64::from(segment::FIRST_RECORD);
-        if within < first || len <= record::HEADER as u64 || within + len > self.segment_bytes {
+        if !self.can_hold(within, len) {
             return wrong("the index points where no record can be");
         }
         Ok((segment, within))
+    }
+
+    /// Whether a segment can have a record of `len` bytes there.
+    #[inline]
+    fn can_hold(&self, within: u64, len: u64) -> bool {
+        within >= u64::from(segment::FIRST_RECORD)
+            && len > record::HEADER as u64
+            && within + len <= self.segment_bytes
     }
 
     /// Counts a record as live that was not written since the open: for recovery, which loads

@@ -14,20 +14,14 @@ use super::ValueLog;
 use super::location::Location;
 use super::read_policy::{Access, ReadPath, decide, is_large};
 use super::record::{FORM_WORD, HEADER, Record, plain_len};
-use super::scan_reader::{ScanReader, Way};
+use super::scan_reader::Way;
 use super::segment::{Segment, path_of};
 use super::seqlock;
 use crate::compression::{Packed, plain};
 use crate::error::{Error, Result};
 use crate::io::File;
-use crate::options::ReadPolicy;
 use crate::sync::epoch::Guard;
 use crate::types::Value;
-
-/// The beginning of a record, which is fetched before it is read.
-const PREFETCHED: usize = 128;
-/// At most so much more of it is fetched: the processor sees by itself that the rest follows.
-const PREFETCHED_LATER: usize = 1024;
 
 /// Longer values take some 0.1 ms to unpack, and more.
 const QUICKLY_UNPACKED_BYTES: usize = 64 << 10;
@@ -79,7 +73,7 @@ impl ValueLog {
         let is_point = matches!(access, Access::Point);
         if is_point {
             // All of it at once, and during the checks: else the value is waited for after the header.
-            self.mapping.prefetch(location.offset(), PREFETCHED + prefetched_rest(location));
+            self.prefetch_whole(location);
         }
         let (segment, within) = self.locate(location)?;
         let wrong = |what| self.bad_record(location, what);
@@ -155,38 +149,6 @@ impl ValueLog {
         }
     }
 
-    /// What [`view`](Self::view) would answer a scan, if that takes no decision: the record is small, plain, right, and
-    /// known to be in memory. For a scan in memory those decisions are a fifth of the time.
-    #[inline]
-    pub(crate) fn view_at_once<'a>(
-        &'a self,
-        location: Location,
-        key: &[u8],
-        reader: &mut ScanReader,
-        guard: &'a Guard,
-    ) -> Option<(&'a [u8], u64)> {
-        let segment = self.segment(self.segment_of(location))?;
-        let (within, len) = (u64::from(segment.within(location)), location.allocated());
-        // Acquire and Relaxed: as in `view`.
-        let is_trusted = within + len <= u64::from(segment.base.load(Ordering::Acquire))
-            && !is_large(location)
-            && segment.residency.has_seen(within, len)
-            && !segment.is_doubtful.load(Ordering::Relaxed)
-            && self.read_policy == ReadPolicy::Adaptive
-            && !self.is_all_cold()
-            && !reader.verifies()
-            && reader.shown(location).is_none();
-        if !is_trusted {
-            return None;
-        }
-        let record = Record::decode(self.bytes(location, false, guard)).ok()?;
-        if record.key != key || record.value.packed.is_some() {
-            return None;
-        }
-        reader.arrive(location);
-        Some((record.value.bytes, record.value.expiry_ms))
-    }
-
     /// Reads the record of a single key from the disk: into the page cache if it is [admitted](super::admission).
     fn copy_cold(&self, segment: &Segment, location: Location, out: &mut Vec<u8>) -> Result<()> {
         let (file, within) = (&*segment.file, u64::from(segment.within(location)));
@@ -196,25 +158,6 @@ impl ValueLog {
         }
         out.resize(location.allocated() as usize, 0);
         file.read_direct(within, out).map_err(|error| Error::io("read", file.path(), &error))
-    }
-
-    /// Asks the processor for the beginning of a record, if it is in memory. For what is read soon.
-    #[inline]
-    pub(crate) fn prefetch(&self, location: Location) {
-        self.mapping.prefetch(location.offset(), PREFETCHED);
-    }
-
-    /// Asks for what follows [the beginning](Self::prefetch). For a record that is read after a few others: the processor
-    /// has room for few such requests.
-    #[inline]
-    pub(crate) fn prefetch_rest(&self, location: Location) {
-        self.mapping.prefetch_far(location.offset() + PREFETCHED as u64, prefetched_rest(location));
-    }
-
-    /// The same into the first level of the cache, for a record that is read next, or next but one.
-    #[inline]
-    pub(crate) fn prefetch_rest_near(&self, location: Location) {
-        self.mapping.prefetch(location.offset() + PREFETCHED as u64, prefetched_rest(location));
     }
 
     /// Whether a read would be quick: it waits for no disk, as far as can be told, and has not much to unpack.
@@ -330,26 +273,25 @@ impl ValueLog {
     }
 
     /// The record as words, wherever in a segment it lies.
-    fn words<'a>(&'a self, location: Location, _guard: &'a Guard) -> &'a [AtomicU64] {
+    #[inline]
+    pub(super) fn words<'a>(&'a self, location: Location, _guard: &'a Guard) -> &'a [AtomicU64] {
         // SAFETY: a published record in a mapped segment: since it was published it is changed by
         // words only, and the guard keeps its place from being allocated anew.
         unsafe { self.mapping.words(location.offset(), location.allocated()) }
     }
 
     /// The record as bytes: for a location below the base.
-    fn bytes<'a>(&'a self, location: Location, sequential: bool, _guard: &'a Guard) -> &'a [u8] {
+    #[inline]
+    pub(super) fn bytes<'a>(
+        &'a self,
+        location: Location,
+        sequential: bool,
+        _guard: &'a Guard,
+    ) -> &'a [u8] {
         // SAFETY: below a published base, which no writer changes; the guard keeps the segment
         // from being reused.
         unsafe { self.mapping.bytes(location.offset(), location.allocated(), sequential) }
     }
-}
-
-/// Bytes of a record that are fetched ahead, behind its beginning.
-#[inline]
-fn prefetched_rest(location: Location) -> usize {
-    // Records do not begin with a line of the cache.
-    let bytes = (location.allocated() + location.offset() % 64) as usize;
-    bytes.saturating_sub(PREFETCHED).min(PREFETCHED_LATER)
 }
 
 /// One read of exactly the record's bytes.

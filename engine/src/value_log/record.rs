@@ -94,6 +94,7 @@ pub(super) fn encode_header(key: &[u8], value: Value<'_>, allocated: u64) -> [u8
 pub(super) const FORM_WORD: usize = 2;
 
 /// Of such a word: the length of a packed value; 0 for others.
+#[inline]
 pub(super) fn plain_len(form: u64) -> usize {
     Packed::from_word(form & !0xffff, 0).ok().flatten().map_or(0, Packed::plain_len)
 }

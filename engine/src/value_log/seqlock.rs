@@ -1,9 +1,9 @@
-//! Records that change while they are read: all access is by whole 64-bit atomic words, under the
+//! Records that change while they are read: all access is by whole 64-bit atomic words, or [several](load_words), under the
 //! sequence in the record's first word.
 //!
 //! Invariants: one writer at a time (the key's stripe); the sequence is odd while the writer
 //! changes words; a reader that saw the same even sequence before and after has copied one version.
-//! Words are never accessed at another size, and no word is shared by two records. What a reader
+//! Words are never stored at another size, and no word is shared by two records. What a reader
 //! copied is worth nothing until then: every length is bounded by the allocation, and re-read on
 //! each attempt.
 //!
@@ -18,6 +18,7 @@ use crate::sync::primitives::Backoff;
 
 use super::record::{self, HEADER};
 use crate::compression::Packed;
+use crate::sync::load_words;
 use crate::types::Value;
 
 /// Copies bytes out of the words, from `offset` on. `out` lies within them.
@@ -29,23 +30,18 @@ pub(super) fn load_bytes(words: &[AtomicU64], offset: usize, out: &mut [u8]) {
     }
     let words = &words[usize::from(!first.is_empty())..];
     let (whole, last) = rest.as_chunks_mut::<8>();
-    for (to, word) in whole.iter_mut().zip(words) {
-        *to = load(word, Ordering::Relaxed).to_le_bytes();
-    }
+    load_words(words, whole);
     if !last.is_empty() {
         load_part(&words[whole.len()], 0, last);
     }
 }
 
-/// Whether the words hold `bytes` at `offset`. `bytes` is no longer than they are.
-pub(super) fn holds(words: &[AtomicU64], offset: usize, bytes: &[u8]) -> bool {
-    let mut at = offset;
-    bytes.chunks(16).all(|part| {
-        let mut there = [0; 16];
-        load_bytes(words, at, &mut there[..part.len()]);
-        at += part.len();
-        there[..part.len()] == *part
-    })
+/// Whether the words begin with `bytes`, which is no longer than they are.
+fn begin_with(words: &[AtomicU64], bytes: &[u8]) -> bool {
+    let there = |word| load(word, Ordering::Relaxed).to_le_bytes();
+    let (whole, last) = bytes.as_chunks::<8>();
+    whole.iter().zip(words).all(|(part, word)| *part == there(word))
+        && (last.is_empty() || there(&words[whole.len()]).starts_with(last))
 }
 
 /// Stores bytes into the words, from `offset` on; the only writer meanwhile.
@@ -154,7 +150,7 @@ fn copy(
 ) -> Result<(Option<Packed>, u64), &'static str> {
     let word = |i: usize| load(&words[i], Ordering::Relaxed);
     let lengths = record::lengths(word(1), word(2), words.len() as u64 * 8)?;
-    if lengths.key != key.len() || !holds(words, HEADER, key) {
+    if lengths.key != key.len() || !begin_with(&words[HEADER / 8..], key) {
         return Err("it belongs to another key");
     }
     // Only what is new is zeroed, all of it is copied over.
@@ -189,7 +185,12 @@ mod tests {
                 let bytes: Vec<u8> = (from..to).map(|_| random.next() as u8).collect();
                 model[from..to].copy_from_slice(&bytes);
                 store_bytes(&words, from, &bytes);
-                assert!(holds(&words, from, &bytes));
+                assert!(begin_with(&words, &model[..to]));
+                let mut other = model[..to].to_vec();
+                if let Some(byte) = other.get_mut(from) {
+                    *byte ^= 1;
+                    assert!(!begin_with(&words, &other));
+                }
             }
             let from = random.below(64) as usize;
             let mut out = vec![0; 64 - from];

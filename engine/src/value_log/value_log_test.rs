@@ -43,7 +43,7 @@ pub(super) fn put(log: &ValueLog, key: &[u8], value: &[u8]) -> Location {
 }
 
 /// The same for a value that gets smaller.
-fn put_packed(log: &ValueLog, key: &[u8], value: &[u8], by: Compression) -> Location {
+pub(super) fn put_packed(log: &ValueLog, key: &[u8], value: &[u8], by: Compression) -> Location {
     let smaller = by.pack(value).unwrap();
     let allocation = log.allocate(key.len(), smaller.bytes.len()).unwrap();
     log.write(allocation, key, Value::lasting(value).or_smaller(Some(&smaller)))

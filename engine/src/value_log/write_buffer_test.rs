@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::placement::PAGE;
-use super::record::HEADER;
+use super::record::{HEADER, encode_header};
 use super::value_log_test::{get, make_base};
 use super::{Access, Fetch, Location, ValueLog, check_record};
 use crate::io::testing::{Fault, FaultDisk, Operation, SeededRandom};
@@ -116,6 +116,20 @@ fn each_kind_of_reader_brings_a_record_to_its_file() {
         assert!(!is_in_file(&log, at) && !log.is_at_hand(at, &guard), "reader {number}");
         assert!(read(reference) && is_in_file(&log, at), "reader {number}");
     }
+}
+
+#[test]
+fn what_the_file_had_before_is_not_hot_though_its_page_was_seen() {
+    let (_dir, disk) = disk();
+    let log = open(disk, DirectWrites::Always);
+    store(&log, 1000);
+    let (at, old) = (store(&log, 1300), [0; 1300]);
+    assert!(!is_in_file(&log, at));
+    let (segment, within) = log.locate(at).unwrap();
+    let header = encode_header(KEY, Value::lasting(&old), at.allocated());
+    segment.file.write_at(within, &[&header, KEY, &old].concat()).unwrap();
+    assert!(is_in_file(&log, at) && segment.residency.check(within, at.allocated(), || true));
+    assert_eq!(log.view_hot(at, KEY, &mut Vec::new(), &epoch::pin()), None);
 }
 
 #[test]

@@ -97,20 +97,20 @@ impl SortedRegion {
     /// The cell of a key whose hash is known.
     #[inline]
     pub(crate) fn find_hashed(&self, hash: u64, key: &[u8]) -> Option<CellRef<'_>> {
-        let block = self.block_in(self.vicinity_with(hash, key)?, key)?;
+        if !self.may_contain(hash) {
+            return None;
+        }
+        let block = self.block_in(self.vicinity_of(key)?, key)?;
         // All of it, though little is needed: else key and entry are waited for after the head.
         block.prefetch();
         let index = block.find(block.candidates(hash), key)?;
         Some(block.cell(index, &self.tombstones))
     }
 
-    /// Where a key is, if it is here at all. The processor begins to fetch what [`block_in`](Self::block_in) needs.
+    /// False: the filter says that no key here has this hash.
     #[inline(always)]
-    pub(super) fn vicinity_with(&self, hash: u64, key: &[u8]) -> Option<Vicinity> {
-        if self.filter.as_ref().is_some_and(|filter| !filter.may_contain(hash)) {
-            return None;
-        }
-        self.vicinity_of(key)
+    pub(super) fn may_contain(&self, hash: u64) -> bool {
+        self.filter.as_ref().is_none_or(|filter| filter.may_contain(hash))
     }
 
     /// The block that has a key, if one has.
@@ -133,8 +133,9 @@ impl SortedRegion {
         self.number_in(self.vicinity_of(key)?, key)
     }
 
+    /// Where a key is, if it is here at all. The processor begins to fetch what [`block_in`](Self::block_in) needs.
     #[inline(always)]
-    fn vicinity_of(&self, key: &[u8]) -> Option<Vicinity> {
+    pub(super) fn vicinity_of(&self, key: &[u8]) -> Option<Vicinity> {
         let first_of = |group: usize| self.blocks[group * GROUP_BLOCKS].compare(0, key);
         let group = self.top.last_not_greater(key, first_of)?;
         let narrowed = self.groups[group].narrow(key);
