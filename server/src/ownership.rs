@@ -5,6 +5,7 @@
 //! an admission to end: if its shard leaves meanwhile, the engine refuses the work.
 
 mod by_shard;
+mod homes;
 mod lease;
 mod requests;
 mod table;

@@ -22,7 +22,7 @@ pub(super) fn check(
         let key = |place: usize| keys[place].as_ref();
         let mut homes = [0; TOGETHER];
         let homes = &mut homes[..keys.len()];
-        homes.iter_mut().zip(keys).for_each(|(home, key)| *home = home_of(shards, key.as_ref()));
+        homes.iter_mut().zip(keys).for_each(|(home, key)| *home = table.homes().of(key.as_ref()));
         let mut left = u64::MAX >> (TOGETHER - keys.len());
         while let Some(first) = places(left).next() {
             let mut alike = 1 << first;
@@ -44,13 +44,7 @@ pub(super) fn check(
     }
 }
 
-/// The number of the only shard that can have a key.
-#[inline]
-fn home_of(shards: &[OwnedShard], key: &[u8]) -> usize {
-    shards.get(1..).unwrap_or_default().partition_point(|owned| *owned.shard.start <= *key)
-}
-
-/// Whether keys can have this [home](home_of) and lie outside it.
+/// Whether keys can have this [home](super::homes) and lie outside it.
 fn has_gap(shards: &[OwnedShard], home: usize) -> bool {
     let shard = &shards[home].shard;
     let reaches_next =

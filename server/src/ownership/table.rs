@@ -13,6 +13,7 @@ use vmemkv_proto::v1::routing_error::Kind;
 use vmemkv_proto::v1::{RouteHint, RoutingError, Shard};
 use vmemkv_proto::{ApiError, ErrorKind};
 
+use super::homes::Homes;
 use super::requests::Requests;
 
 /// Most shards that a refusal names.
@@ -83,6 +84,7 @@ pub(crate) struct ShardTable {
     node_id: u64,
     map_version: u64,
     shards: Vec<OwnedShard>,
+    homes: Homes,
     /// Shards that have moved away from here, as the committed map has them since, the latest first.
     moved: Vec<Shard>,
 }
@@ -91,7 +93,8 @@ impl ShardTable {
     /// A table of what a router assigned to `node_id` at `map_version`.
     pub(crate) fn new(node_id: u64, map_version: u64, mut shards: Vec<OwnedShard>) -> Self {
         shards.sort_by(|a, b| a.shard.start.cmp(&b.shard.start));
-        Self { node_id, map_version, shards, moved: Vec::new() }
+        let homes = Homes::new(shards.iter().map(|owned| owned.shard.start.clone()));
+        Self { node_id, map_version, shards, homes, moved: Vec::new() }
     }
 
     /// The same table, which tells where shards have gone.
@@ -130,6 +133,11 @@ impl ShardTable {
     /// The shards, by start.
     pub(crate) fn shards(&self) -> &[OwnedShard] {
         &self.shards
+    }
+
+    /// Which of the [shards](Self::shards) can have a key.
+    pub(super) fn homes(&self) -> &Homes {
+        &self.homes
     }
 
     /// The shard with this id.

@@ -190,7 +190,9 @@ impl FrameReader {
     fn begin_turn(&mut self, lane: &mut Lane, turns: &Turns) {
         let Lane { caller, answers, keys_read, .. } = lane;
         let first = answers.results();
-        let count = if first == 0 { turns.keys_for(answers.room_bytes()) } else { turns.keys() };
+        // A frame that fits one turn is not cut where a piece ends: few keys wait for memory almost as long as many.
+        let fills_piece = first == 0 && self.portion_end > turns.keys();
+        let count = if fills_piece { turns.keys_for(answers.room_bytes()) } else { turns.keys() };
         let count = count.min(self.portion_end - first);
         self.check(caller, first + count);
         *keys_read += count;
