@@ -84,9 +84,8 @@ impl Fetched {
 }
 
 impl ValueLog {
-    /// The record of a key is read soon. Has the processor fetch its beginning, or the disk all of it, and waits for
-    /// neither; whether it is the disk: then read it from what is [`Fetched`], or else with
-    /// [`Access::Fetched`](super::Access::Fetched).
+    /// The record of a key is read soon. Asks the disk for it unless it is in memory, and does not wait; whether it has asked:
+    /// then read it from what is [`Fetched`], or else with [`Access::Fetched`](super::Access::Fetched).
     #[inline]
     pub(crate) fn expect<'a>(&'a self, at: Location, fetch: &mut Fetch<'a>) -> bool {
         let Ok((segment, within)) = self.locate(at) else { return false };
@@ -99,7 +98,7 @@ impl ValueLog {
         is_cold
     }
 
-    /// The same for a stretch of a scan, or one record. It trusts no hint that a record is in memory, and leaves the processor alone; answers
+    /// The same for a stretch of a scan, or one record. It trusts no hint that a record is in memory; answers
     /// those that the disk is asked for: from the first to the last one that is not in memory.
     pub(crate) fn expect_in_scan<'a, 'b>(
         &'a self,
