@@ -12,12 +12,13 @@ mod router;
 mod state;
 mod watch;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
@@ -35,12 +36,16 @@ pub use self::state::{Fate, Fault, State};
 /// Streams that a server takes of one connection at once. More wait, as with real ones.
 pub const MAX_STREAMS: u32 = 1024;
 
+const ANY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
 /// The cluster; dropping it ends it.
 pub struct Fake {
     pub state: Arc<Mutex<State>>,
     pub router: String,
     pub locates: Arc<AtomicUsize>,
     tasks: Vec<JoinHandle<()>>,
+    /// Bound, and not listening: else the port of a killed server may go to a server of another test, which answers.
+    _ports: Vec<TcpSocket>,
 }
 
 impl Fake {
@@ -58,9 +63,14 @@ impl Fake {
         let mut state = State::default();
         (state.knows_request_ids, state.says_request_ids) = (named, named);
         let state = Arc::new(Mutex::new(state));
-        let mut tasks = Vec::new();
+        let (mut tasks, mut ports) = (Vec::new(), Vec::new());
         for node in 1..=nodes {
-            let (address, task) = serve(FakeKv { node, state: Arc::clone(&state) }).await;
+            let port = TcpSocket::new_v4().unwrap();
+            port.set_reuseaddr(true).unwrap();
+            port.bind(ANY).unwrap();
+            let kv = FakeKv { node, state: Arc::clone(&state) };
+            let (address, task) = serve_at(port.local_addr().unwrap(), kv).await;
+            ports.push(port);
             state.lock().addresses.insert(node, address.to_string());
             tasks.push(task);
         }
@@ -68,7 +78,7 @@ impl Fake {
         let locates = Arc::new(AtomicUsize::new(0));
         let router =
             FakeRouter { state: Arc::clone(&state), locates: Arc::clone(&locates), watched };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(ANY).await.unwrap();
         let address = listener.local_addr().unwrap();
         tasks.push(tokio::spawn(async move {
             let kv = FakeKv { node: 0, state: Arc::clone(&router.state) };
@@ -77,7 +87,7 @@ impl Fake {
                 .add_optional_service(named.then(|| KvServer::new(kv)));
             server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
         }));
-        Self { state, router: address.to_string(), locates, tasks }
+        Self { state, router: address.to_string(), locates, tasks, _ports: ports }
     }
 
     pub fn locates(&self) -> usize {
@@ -152,7 +162,11 @@ pub async fn until(is_so: impl Fn() -> bool) {
 
 /// Serves anything that speaks the API.
 pub async fn serve(kv: impl Kv) -> (SocketAddr, JoinHandle<()>) {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    serve_at(ANY, kv).await
+}
+
+async fn serve_at(address: SocketAddr, kv: impl Kv) -> (SocketAddr, JoinHandle<()>) {
+    let listener = TcpListener::bind(address).await.unwrap();
     let address = listener.local_addr().unwrap();
     let service = KvServer::new(kv)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
