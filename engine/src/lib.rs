@@ -58,5 +58,6 @@ pub use options::*;
 pub use shard_changes::{Freeze, ShardChange};
 pub use space::LogHold;
 pub use stats::{CounterValues, DiskStats, IndexStats, State, Stats, ValueLogStats, WalStats};
+pub use sync::append_shown;
 pub use types::{CheckpointId, InstanceId, KeyRange, Lsn, RequestId, Revision, ShardId};
 pub use value_log::EXIT_BUS_ERROR;

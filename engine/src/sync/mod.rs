@@ -2,6 +2,7 @@
 //!
 //! Invariant: this folder knows neither index nor logs.
 
+mod append_shown;
 mod bell;
 pub(crate) mod epoch;
 #[cfg(shuttle)]
@@ -14,6 +15,7 @@ pub(crate) mod primitives;
 mod published;
 mod stripes;
 
+pub use append_shown::append_shown;
 pub(crate) use bell::Bell;
 pub(crate) use load_words::load_words;
 pub(crate) use prefetch::prefetch;

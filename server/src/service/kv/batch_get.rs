@@ -9,6 +9,8 @@ mod answer;
 mod intake;
 mod lane;
 mod reader;
+#[cfg(test)]
+mod reader_test;
 mod turn;
 
 use std::pin::pin;

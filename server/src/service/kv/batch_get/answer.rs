@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 
 use bytes::{BufMut as _, Bytes};
 use prost::{Message as _, length_delimiter_len};
+use vmemkv_engine::append_shown;
 use vmemkv_proto::limits::{ENTRY_OVERHEAD_BYTES, HTTP2_FRAME_BYTES};
 use vmemkv_proto::status::ErrorBudget;
 use vmemkv_proto::v1::batch_get_result;
@@ -80,7 +81,7 @@ impl Answers {
         let message = self.room_for(value.len() + ENTRY_OVERHEAD_BYTES);
         put_field_head(message, RESULT_TAG, 1 + length_delimiter_len(value.len()) + value.len());
         put_field_head(message, VALUE_TAG, value.len());
-        message.extend_from_slice(value);
+        append_shown(message, value);
     }
 
     /// The next key has failed.

@@ -16,6 +16,9 @@ use crate::service::kv::caller::{Caller, Stop};
 /// So many pieces are made before the transport writes them one after the other, which wakes their reader once. More would
 /// not stay in the processor's cache.
 pub(super) const BURST_PIECES: usize = 3;
+/// The same of long values, whose pieces are made so soon that a third saves less than it pushes out of the cache.
+const LONG_BURST_PIECES: usize = 2;
+const LONG_VALUE_BYTES: usize = 8 << 10;
 
 /// See the module.
 pub(super) struct Lane {
@@ -24,6 +27,8 @@ pub(super) struct Lane {
     pub(super) out: Sender<Result<Bytes, Status>>,
     /// Keys that were read since the last pause; a frame without any counts as one.
     pub(super) keys_read: usize,
+    /// The mean length of the values of the last turn.
+    pub(super) value_bytes: usize,
     /// Pieces that were sent since all had been taken; a large one counts as several.
     burst: usize,
     /// Ends when the last large piece has left: the transport would take two more before that.
@@ -44,7 +49,8 @@ impl AsRef<[u8]> for Followed {
 
 impl Lane {
     pub(super) fn new(caller: Caller, out: Sender<Result<Bytes, Status>>) -> Self {
-        Self { caller, answers: Answers::new(), out, keys_read: 0, burst: 0, large: None }
+        let answers = Answers::new();
+        Self { caller, answers, out, keys_read: 0, value_bytes: 0, burst: 0, large: None }
     }
 
     /// Whether enough has been done for a [pause](Self::pause).
@@ -99,7 +105,9 @@ impl Lane {
     }
 
     fn is_burst_over(&self) -> bool {
-        self.burst >= self.out.max_capacity() || (self.burst > 0 && self.caller.holding.is_tight())
+        self.burst >= self.out.max_capacity()
+            || (self.burst >= LONG_BURST_PIECES && self.value_bytes >= LONG_VALUE_BYTES)
+            || (self.burst > 0 && self.caller.holding.is_tight())
     }
 
     fn is_all_taken(&self) -> bool {

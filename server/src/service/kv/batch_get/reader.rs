@@ -263,13 +263,16 @@ impl FrameReader {
     }
 
     /// All keys of a turn are answered; the next one may have so many bytes.
-    fn end_turn(&mut self, Lane { answers, .. }: &mut Lane, turns: &Turns, next_bytes: usize) {
+    fn end_turn(&mut self, lane: &mut Lane, turns: &Turns, next_bytes: usize) {
+        let answers = &mut lane.answers;
         if !answers.has_room_for(self.largest_bytes) && answers.results() < self.portion_end {
             // Not in the next turn: it is in the processor's cache now, and counts among the buffers once it is sent.
             answers.flush();
         }
         self.most_turn_bytes = next_bytes;
-        turns.note(answers.results() - self.turn_start, self.turn_bytes, next_bytes);
+        let keys = answers.results() - self.turn_start;
+        turns.note(keys, self.turn_bytes, next_bytes);
+        lane.value_bytes = self.turn_bytes / keys.max(1);
     }
 
     async fn send(&mut self, lane: &mut Lane) -> Result<(), Stop> {
@@ -278,56 +281,5 @@ impl FrameReader {
             lane.send().await?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use vmemkv_engine::io::OsDisk;
-    use vmemkv_engine::io::testing::Operation;
-    use vmemkv_engine::{Condition, Options};
-
-    use super::*;
-    use crate::gate::GateDisk;
-    use crate::service::kv::scan_test::{given_up, node};
-
-    #[tokio::test]
-    async fn a_frame_that_is_given_up_waits_no_longer_for_the_disk() {
-        let dir = tempfile::tempdir().unwrap();
-        let disk = GateDisk::new(Arc::new(OsDisk::new(dir.path())));
-        let node = node(Engine::open_on(disk.clone(), Options::for_tests()).unwrap());
-        let _sync = disk.close(Operation::Sync, "wal/");
-        node.engine().unwrap().put(b"k", b"v", &Condition::None).unwrap();
-        given_up(&node, |caller| {
-            let frame = v1::BatchGetRequest { keys: vec!["k".into()], ..Default::default() };
-            let (out, answers) = tokio::sync::mpsc::channel(1);
-            let mut lane = Lane::new(caller, out);
-            let reader = FrameReader::begin(&mut lane, frame, 1).unwrap();
-            tokio::spawn(async move { reader.finish(lane, &Turns::new()).await });
-            answers
-        })
-        .await;
-    }
-
-    #[tokio::test]
-    async fn earlier_frames_are_sent_while_one_waits_for_the_disk() {
-        let dir = tempfile::tempdir().unwrap();
-        let disk = GateDisk::new(Arc::new(OsDisk::new(dir.path())));
-        let node = node(Engine::open_on(disk.clone(), Options::for_tests()).unwrap());
-        let _sync = disk.close(Operation::Sync, "wal/");
-        node.engine().unwrap().put(b"k", b"v", &Condition::None).unwrap();
-        let ((out, mut pieces), turns) = (tokio::sync::mpsc::channel(1), Turns::new());
-        let mut lane = Lane::new(Caller::of(&node, &tonic::Request::new(())), out);
-        let mut read = async |key: &'static str| {
-            let frame = v1::BatchGetRequest { keys: vec![key.into()], ..Default::default() };
-            let mut reader = FrameReader::begin(&mut lane, frame, 1).unwrap();
-            (reader.read_at_hand(&mut lane, &turns).await.unwrap(), reader)
-        };
-        assert!(read("missing").await.0);
-        let (is_finished, reader) = read("k").await;
-        assert!(!is_finished && pieces.is_empty());
-        let mut rest = Box::pin(reader.finish(lane, &turns));
-        assert!(futures::poll!(&mut rest).is_pending() && turns.has_waiters());
-        assert!(pieces.try_recv().unwrap().is_ok());
     }
 }
