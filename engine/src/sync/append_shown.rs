@@ -1,17 +1,19 @@
 //! [`append_shown`]: a copy of a value that the processor's caches are unlikely to hold.
 //!
-//! A long `memcpy` is one instruction on x86-64, which keeps few requests to memory under way: 16 KiB took it 1.4 us, and take 0.9 so.
+//! A long `memcpy` is one instruction on x86-64, which keeps few requests to memory under way. This asks for a line with each that it copies.
 //!
 //! Invariant: it does what `extend_from_slice` does.
 
-use super::prefetch;
+use super::prefetch::{LINE, prefetch_far};
 
 /// Shorter values gain nothing.
 const LONG_BYTES: usize = 8 << 10;
-/// Copied at a time.
-const STEP_BYTES: usize = 1 << 10;
 /// So far before the copy memory is asked for.
 const AHEAD_BYTES: usize = 4 << 10;
+/// What one entry of the TLB covers, at least.
+const PAGE_BYTES: usize = 4 << 10;
+/// So many pages are looked up side by side.
+const FIRST_PAGES: usize = 8;
 
 /// Appends to `out` a value that [`Engine::get_each`](crate::Engine::get_each) or its like shows. A long one that was not read
 /// a moment ago is copied faster than by `extend_from_slice`.
@@ -22,14 +24,15 @@ pub fn append_shown(out: &mut Vec<u8>, value: &[u8]) {
 
 fn append_long(out: &mut Vec<u8>, value: &[u8]) {
     out.reserve(value.len());
-    prefetch(value.as_ptr(), AHEAD_BYTES);
-    let mut ahead = value[AHEAD_BYTES..].chunks(STEP_BYTES);
-    for step in value.chunks(STEP_BYTES) {
-        if let Some(soon) = ahead.next() {
-            prefetch(soon.as_ptr(), soon.len());
-        }
-        out.extend_from_slice(step);
+    let (start, ahead) = value.split_at(AHEAD_BYTES);
+    ahead.iter().step_by(PAGE_BYTES).take(FIRST_PAGES).chain(ahead.last()).for_each(prefetch_far);
+    start.iter().step_by(LINE).for_each(prefetch_far);
+    let (lines_ahead, _) = ahead.as_chunks::<LINE>();
+    for (line, soon) in value.as_chunks::<LINE>().0.iter().zip(lines_ahead) {
+        prefetch_far(&soon[0]);
+        out.extend_from_slice(line);
     }
+    out.extend_from_slice(&value[lines_ahead.len() * LINE..]);
 }
 
 #[cfg(test)]
@@ -39,7 +42,7 @@ mod tests {
     #[test]
     fn a_value_of_any_length_is_appended_whole() {
         let bytes: Vec<u8> = (0..2 * LONG_BYTES).map(|place| (place % 251) as u8).collect();
-        for len in (0..3).chain(LONG_BYTES - 2..LONG_BYTES + STEP_BYTES + 2) {
+        for len in (0..3).chain(LONG_BYTES - 2..LONG_BYTES + 2 * LINE) {
             let mut out = bytes[..7].to_vec();
             append_shown(&mut out, &bytes[7..7 + len]);
             assert!(out == bytes[..7 + len], "{len}");

@@ -4,7 +4,7 @@
 //! time that it takes.
 
 /// Bytes that a processor fetches at once.
-const LINE: usize = 64;
+pub(super) const LINE: usize = 64;
 
 /// Has the processor fetch `bytes` from `at` on into its cache; what is not in memory stays where it is.
 #[inline]
@@ -21,4 +21,17 @@ pub(crate) fn prefetch<T>(at: *const T, bytes: usize) {
         #[cfg(not(target_arch = "x86_64"))]
         let _ = line;
     }
+}
+
+/// Has it fetch the line of `byte` into the second level of its cache only, which has room for more requests than the first.
+#[inline(always)]
+pub(super) fn prefetch_far(byte: &u8) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: it accesses no memory.
+    unsafe {
+        use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+        _mm_prefetch::<_MM_HINT_T1>(std::ptr::from_ref(byte).cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = byte;
 }
