@@ -15,8 +15,8 @@ const PAGE_BYTES: usize = 4 << 10;
 /// So many pages are looked up side by side.
 const FIRST_PAGES: usize = 8;
 
-/// Appends to `out` a value that [`Engine::get_each`](crate::Engine::get_each) or its like shows. A long one that was not read
-/// a moment ago is copied faster than by `extend_from_slice`.
+/// Appends to `out` a value that [`Engine::get_each`](crate::Engine::get_each) or its like shows. On x86-64 a long one is copied
+/// behind prefetches, which pays if it was not read a moment ago.
 #[inline]
 pub fn append_shown(out: &mut Vec<u8>, value: &[u8]) {
     if value.len() < LONG_BYTES { out.extend_from_slice(value) } else { append_long(out, value) }
