@@ -9,8 +9,8 @@ use crate::core::Core;
 use crate::error::Result;
 use crate::index::{Approach, Entry, ShardTable, Slot, key_hash};
 use crate::store::Store;
-use crate::sync::WordIndex;
 use crate::sync::epoch::{self, Guard};
+use crate::sync::{WordIndex, far_prefetch_pays};
 use crate::value_log::{Access, Fetch, Fetched, Half, Location};
 
 /// Keys that are looked up side by side. More would push what comes first out of the processor's cache; a drive answers
@@ -20,6 +20,8 @@ const TOGETHER: usize = 64;
 const SAMPLED: usize = 8;
 /// So many keys before it is read, the rest of a record is asked for.
 const AHEAD: usize = 2;
+/// So many keys before it is read, it is asked into the second level of the cache, where that pays.
+const FAR_AHEAD: usize = 4;
 /// Bytes of values that the disk is asked for ahead.
 const MOST_BYTES: u64 = 4 << 20;
 
@@ -112,12 +114,22 @@ impl Core {
         let fetched = fetch.finish();
         // In a loop of their own: each misses the TLB, and only those that follow closely wait for that side by side.
         records.iter().for_each(|record| self.store.value_log.prefetch_ends(*record));
-        let prefetch = |place: usize, half| {
-            let soon = all.get(place).and_then(|soon| soon.entry);
-            if let Some(Slot::Value(at)) = soon.map(Entry::decode) {
-                self.store.value_log.prefetch_half(Location(at), half);
+        let record_at = |place: usize| match all.get(place)?.entry?.decode() {
+            Slot::Value(at) => Some(Location(at)),
+            _ => None,
+        };
+        let prefetch = |place, half| {
+            if let Some(record) = record_at(place) {
+                self.store.value_log.prefetch_half(record, half);
             }
         };
+        let goes_far = far_prefetch_pays() && !records.is_empty();
+        let prefetch_far = |place| {
+            if goes_far && let Some(record) = record_at(place) {
+                self.store.value_log.prefetch_far(record);
+            }
+        };
+        (0..FAR_AHEAD).for_each(prefetch_far);
         for place in 0..AHEAD {
             prefetch(place, Half::First);
             prefetch(place, Half::Second);
@@ -125,6 +137,7 @@ impl Core {
         let (mut later, mut buffer) = (Vec::new(), Vec::new());
         let (mut hits, mut misses) = (0, 0);
         for ((sought, key), number) in all.iter().zip(keys).zip(first..) {
+            prefetch_far(number - first + FAR_AHEAD);
             // Half before and half behind the look at this record: the processor has work while each comes.
             prefetch(number - first + AHEAD, Half::First);
             let (key, slot) = (key.as_ref(), sought.entry.map(Entry::decode));

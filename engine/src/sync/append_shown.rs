@@ -24,12 +24,13 @@ pub fn append_shown(out: &mut Vec<u8>, value: &[u8]) {
 
 fn append_long(out: &mut Vec<u8>, value: &[u8]) {
     out.reserve(value.len());
+    let ask_for = |byte: &u8| prefetch_far(byte, 1);
     let (start, ahead) = value.split_at(AHEAD_BYTES);
-    ahead.iter().step_by(PAGE_BYTES).take(FIRST_PAGES).chain(ahead.last()).for_each(prefetch_far);
-    start.iter().step_by(LINE).for_each(prefetch_far);
+    ahead.iter().step_by(PAGE_BYTES).take(FIRST_PAGES).chain(ahead.last()).for_each(ask_for);
+    prefetch_far(start.as_ptr(), start.len());
     let (lines_ahead, _) = ahead.as_chunks::<LINE>();
     for (line, soon) in value.as_chunks::<LINE>().0.iter().zip(lines_ahead) {
-        prefetch_far(&soon[0]);
+        ask_for(&soon[0]);
         out.extend_from_slice(line);
     }
     out.extend_from_slice(&value[lines_ahead.len() * LINE..]);

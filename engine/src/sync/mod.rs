@@ -18,6 +18,6 @@ mod stripes;
 pub use append_shown::append_shown;
 pub(crate) use bell::Bell;
 pub(crate) use load_words::load_words;
-pub(crate) use prefetch::prefetch;
+pub(crate) use prefetch::{far_prefetch_pays, prefetch, prefetch_far};
 pub(crate) use published::Published;
 pub(crate) use stripes::{Held, Stripes, WordIndex};

@@ -23,15 +23,28 @@ pub(crate) fn prefetch<T>(at: *const T, bytes: usize) {
     }
 }
 
-/// Has it fetch the line of `byte` into the second level of its cache only, which has room for more requests than the first.
+/// The same into the second level of its cache only, which has room for more requests than the first.
 #[inline(always)]
-pub(super) fn prefetch_far(byte: &u8) {
-    #[cfg(target_arch = "x86_64")]
-    // SAFETY: it accesses no memory.
-    unsafe {
-        use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
-        _mm_prefetch::<_MM_HINT_T1>(std::ptr::from_ref(byte).cast());
+pub(crate) fn prefetch_far(at: *const u8, bytes: usize) {
+    for offset in (0..bytes).step_by(LINE) {
+        let line = at.wrapping_add(offset);
+        #[cfg(target_arch = "x86_64")]
+        // SAFETY: it accesses no memory, whatever the address.
+        unsafe {
+            use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+            _mm_prefetch::<_MM_HINT_T1>(line.cast());
+        }
+        #[cfg(not(target_arch = "x86_64"))]
+        let _ = line;
     }
+}
+
+/// Whether this processor gains from [`prefetch_far`] of whole records: AMD's, as far as is known (decision 0090).
+#[inline]
+pub(crate) fn far_prefetch_pays() -> bool {
+    // Intel's lack this extension, and the standard library remembers the answer.
+    #[cfg(target_arch = "x86_64")]
+    return is_x86_feature_detected!("sse4a");
     #[cfg(not(target_arch = "x86_64"))]
-    let _ = byte;
+    false
 }

@@ -18,7 +18,7 @@ use std::ptr;
 use super::bus_error::{self, Registration};
 use super::placement::PAGE;
 use crate::io::File;
-use crate::sync::prefetch;
+use crate::sync::{prefetch, prefetch_far};
 
 /// One reserved range of addresses.
 struct Range {
@@ -153,6 +153,12 @@ impl Mapping {
     #[inline]
     pub(super) fn prefetch(&self, offset: u64, bytes: usize) {
         prefetch(self.random.start.wrapping_add(offset as usize), bytes);
+    }
+
+    /// The same into the second level of its cache only.
+    #[inline]
+    pub(super) fn prefetch_far(&self, offset: u64, bytes: usize) {
+        prefetch_far(self.random.start.wrapping_add(offset as usize), bytes);
     }
 
     /// Stores bytes.

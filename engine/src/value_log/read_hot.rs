@@ -141,6 +141,12 @@ impl ValueLog {
         self.mapping.prefetch(location.offset() + (last_line(location) * LINE) as u64, 1);
     }
 
+    /// Asks for all its lines at once, into the second level of the cache.
+    #[inline]
+    pub(crate) fn prefetch_far(&self, location: Location) {
+        self.mapping.prefetch_far(location.offset(), (last_line(location) + 1) * LINE);
+    }
+
     /// Asks for half of the lines between. The processor has room for some ten requests, and stands still at the next.
     #[inline]
     pub(crate) fn prefetch_half(&self, location: Location, half: Half) {
