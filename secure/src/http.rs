@@ -87,17 +87,21 @@ async fn serve_one(connection: Connection, pages: Router, stopping: Cancellation
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
 
     use super::*;
 
+    async fn connected() -> (TcpStream, Connection) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let caller = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        caller.set_nodelay(true).unwrap();
+        (caller, Wire::default().accept(Door::Http, listener.accept().await.unwrap().0))
+    }
+
     /// Whether a caller is served for ten minutes who says `first`, and then `again` and again.
     async fn stays(first: &[u8], again: &[u8]) -> bool {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut caller = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let connection = Wire::default().accept(Door::Http, listener.accept().await.unwrap().0);
-        caller.set_nodelay(true).unwrap();
+        let (mut caller, connection) = connected().await;
         caller.write_all(first).await.unwrap();
         let says = async {
             for _ in 0..60 {
@@ -108,6 +112,20 @@ mod tests {
         tokio::select! {
             () = serve_one(connection, Router::new(), CancellationToken::new()) => false,
             () = says => true,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_head_beyond_the_limit_is_refused() {
+        for (bytes, status) in [(HEAD_BYTES - 100, "404"), (3 * HEAD_BYTES, "431")] {
+            let (mut caller, connection) = connected().await;
+            tokio::spawn(serve_one(connection, Router::new(), CancellationToken::new()));
+            let head = format!("GET / HTTP/1.1\r\nCookie: {}\r\n\r\n", "a".repeat(bytes));
+            // It may be cut off before it has said all.
+            let _ = caller.write_all(head.as_bytes()).await;
+            let mut answer = [0; 12];
+            caller.read_exact(&mut answer).await.unwrap();
+            assert_eq!(String::from_utf8_lossy(&answer), format!("HTTP/1.1 {status}"));
         }
     }
 

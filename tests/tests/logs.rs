@@ -194,14 +194,15 @@ fn plaintext_beyond_this_machine_is_warned_of_for_each_port() -> Result<()> {
 #[test]
 fn a_router_warns_of_plaintext_too() -> Result<()> {
     let _turn = turn();
-    for exposed in ["--listen", "--http-listen"] {
+    let ports = ["--listen", "--http-listen", "--raft-listen"];
+    for exposed in ports {
         let folder = vmemkv_tests::folder()?;
         let log = folder.path().join("router.log");
         let mut command = vmemkv(VMEMKV);
         command
             .args(["router", "--json", "--advertise", "a:1", "--data"])
             .arg(folder.path().join("data"));
-        for port in ["--listen", "--http-listen", "--raft-listen"] {
+        for port in ports {
             command.args([port, if port == exposed { "0.0.0.0:0" } else { ANY }]);
         }
         command.stderr(File::create(&log)?);
