@@ -141,7 +141,7 @@ impl ValueLog {
         self.mapping.prefetch(location.offset() + (last_line(location) * LINE) as u64, 1);
     }
 
-    /// Asks for all its lines at once, into the second level of the cache.
+    /// Asks for the ends and the lines between at once, into the second level of the cache.
     #[inline]
     pub(crate) fn prefetch_far(&self, location: Location) {
         self.mapping.prefetch_far(location.offset(), (last_line(location) + 1) * LINE);
