@@ -74,13 +74,14 @@ pub(crate) struct Corpus {
 
 impl Corpus {
     /// The corpus that a cell starts from. The seeds' harness goes on at once after a load; a store in the
-    /// field has had time for its own jobs.
+    /// field has had time for its own jobs. Windows that change data get copies, so stores with the same files
+    /// need only one corpus for them.
     pub(crate) fn of(cell: &Cell, store: StoreName) -> Self {
         Self {
             scenario: cell.scenario,
             flavour: cell.flavour,
             records: cell.loaded_records(),
-            store,
+            store: if cell.changes_data() { store.with_same_files() } else { store },
             aged: cell.is_aged(),
             rested: cell.flavour == Flavour::Field,
         }
@@ -315,6 +316,7 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::workload::{Touch, Workload};
 
     #[test]
     fn only_our_own_directory_is_removed() {
@@ -393,6 +395,27 @@ mod tests {
         let pasts = [(false, false), (false, true), (true, false), (true, true)];
         let places = pasts.map(|(aged, rested)| corpus(aged, rested).path(Path::new("data")));
         assert_eq!(HashSet::from(places).len(), pasts.len());
+    }
+
+    #[test]
+    fn only_lmdb_shares_a_corpus_and_only_where_windows_get_copies() {
+        let loader = |workload, store: &str| {
+            let cell = Cell {
+                scenario: Scenario::Ltm1Kb,
+                workload,
+                flavour: Flavour::Field,
+                threads: 1,
+                records: 1000,
+                seconds: 1.0,
+                touch: Touch::Line,
+            };
+            Corpus::of(&cell, store.parse().expect("a store")).store.name()
+        };
+        assert_eq!(loader(Workload::Delete, "lmdb:seed"), "lmdb:tuned");
+        assert_eq!(loader(Workload::GetMiss, "lmdb:seed"), "lmdb:seed");
+        for store in ["lmdb:tuned", "rocksdb:seed", "rocksdb-blobdb:seed", "vmemkv:bf"] {
+            assert_eq!(loader(Workload::Delete, store), store);
+        }
     }
 
     #[test]

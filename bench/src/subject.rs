@@ -21,6 +21,8 @@ use crate::workload::{After, Cell, name};
 /// A store that is measured in a cell.
 pub(crate) struct Subject<'a> {
     cell: Cell,
+    /// The one that is measured; another may have loaded the corpus.
+    store: StoreName,
     corpus: Corpus,
     /// The directory of all data.
     dir: &'a Path,
@@ -46,7 +48,10 @@ impl<'a> Subject<'a> {
         scratch: &'a Scratch,
         number: usize,
     ) -> Result<Self> {
-        Self::with_corpus(cell, Corpus::of(&cell, store), dir, scratch, number)
+        Ok(Self {
+            store,
+            ..Self::with_corpus(cell, Corpus::of(&cell, store), dir, scratch, number)?
+        })
     }
 
     /// The same with another corpus than the cell's usual one.
@@ -64,6 +69,7 @@ impl<'a> Subject<'a> {
         let name = number.to_string();
         Ok(Self {
             cell,
+            store: corpus.store,
             corpus,
             dir,
             scratch,
@@ -85,6 +91,11 @@ impl<'a> Subject<'a> {
     /// Reads so many keys by one call.
     pub(crate) fn batch(&mut self, keys: u16) {
         self.batch = keys;
+    }
+
+    /// Where the corpus is.
+    pub(crate) fn corpus_path(&self) -> PathBuf {
+        self.corpus.path(self.dir)
     }
 
     /// The size of the corpus on disk.
@@ -131,7 +142,7 @@ impl<'a> Subject<'a> {
         }
         let task = CellTask {
             cell: Cell { seconds, ..self.cell },
-            store: self.corpus.store.name(),
+            store: self.store.name(),
             data,
             batch: self.batch,
             round: self.windows,

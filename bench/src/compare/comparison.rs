@@ -1,8 +1,8 @@
 //! The rounds of a comparison.
 //!
 //! Invariants: each round measures every store once, in turns with the others of its heat, so what changes
-//! on the machine meanwhile meets all of them; what is kept of the data between two windows fits into
-//! its space.
+//! on the machine meanwhile meets all of them; the data stays within its [budget](DiskBudget), or the
+//! user is told.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,18 +11,17 @@ use std::time::Instant;
 use anyhow::Result;
 
 use crate::corpus::Scratch;
-use crate::runner::{self, Limit};
+use crate::runner::{self, Limit, swap};
 use crate::subject::Subject;
 use crate::workload::{After, Cell, Touch, Workload, name};
 use crate::{system, turns};
 
 use super::contestant::Contestant;
+use super::disk_budget::{BUDGET_BYTES, DiskBudget};
 use super::heats::{Entry, Room, heats};
 use super::limit::Physical;
 use super::pace::Pace;
 
-/// Data of all stores together, corpora and copies. More is not kept from one window to the next.
-const KEPT_BYTES: u64 = 40 << 30;
 /// Memory of a measured process beside its corpus: plans, and what it writes.
 const PROCESS_BYTES: u64 = 512 << 20;
 
@@ -92,15 +91,22 @@ impl Comparison<'_> {
             is_sound &= one.note(subject, |subject| subjects.extend([(number, subject)]));
             runner::check_interrupt()?;
         }
-        let corpora = subjects.values().map(Subject::corpus_bytes).sum::<Result<u64>>()?;
         for (&number, subject) in &mut subjects {
             subject.after(self.after);
-            subject.keep_copy(2 * corpora <= KEPT_BYTES);
             if contestants.iter().filter(|one| one.store == contestants[number].store).count() > 1 {
                 subject.share_corpus();
             }
         }
-        let room = self.room(corpora)?;
+        let budget = self.disk_budget(&subjects)?;
+        if budget.least_bytes() > BUDGET_BYTES {
+            eprintln!(
+                "vmemkv-bench: this cell takes {:.1} GiB of disk; fewer --stores or --records, or a smaller \
+                 --swap-bytes, take less",
+                budget.least_bytes() as f64 / f64::from(1 << 30)
+            );
+        }
+        subjects.values_mut().for_each(|subject| subject.keep_copy(budget.keeps_copies()));
+        let room = self.room(&budget)?;
         let mut pace = Pace::new(&cell, rounds, subjects.len() as u32);
         let mut shortest_s = cell.seconds;
         for round in 1..=rounds {
@@ -129,14 +135,26 @@ impl Comparison<'_> {
         Ok(Compared { cell: Cell { seconds: shortest_s, ..cell }, contestants, physical, is_sound })
     }
 
-    /// What the stores of a heat may take, beside corpora of so many bytes.
-    fn room(&self, corpora_bytes: u64) -> Result<Room> {
+    fn disk_budget(&self, subjects: &Subjects<'_>) -> Result<DiskBudget> {
+        let (mut corpora, mut copies_bytes) = (BTreeMap::new(), Vec::new());
+        for subject in subjects.values() {
+            let bytes = subject.corpus_bytes()?;
+            corpora.insert(subject.corpus_path(), bytes);
+            copies_bytes.extend(subject.needs_copy().then_some(bytes));
+        }
+        let with_swap_file = self.limit.as_ref().filter(|_| !swap::is_there());
+        let swap_bytes = with_swap_file.map_or(0, |limit| limit.swap_bytes);
+        Ok(DiskBudget { corpora_bytes: corpora.values().sum(), swap_bytes, copies_bytes })
+    }
+
+    /// What the stores of a heat may take.
+    fn room(&self, budget: &DiskBudget) -> Result<Room> {
         // Its timeline shows jobs that go by the machine's clock: each store has its window in one piece.
         if self.cell.workload == Workload::YcsbE {
             return Ok(Room::default());
         }
         let memory_bytes = system::memory_bytes()? / 5 * 4;
-        Ok(Room { memory_bytes, disk_bytes: KEPT_BYTES.saturating_sub(corpora_bytes) })
+        Ok(Room { memory_bytes, disk_bytes: budget.room_bytes() })
     }
 
     fn entries(&self, subjects: &Subjects<'_>, contestants: &[Contestant]) -> Result<Vec<Entry>> {

@@ -4,6 +4,7 @@
 
 mod comparison;
 mod contestant;
+mod disk_budget;
 mod heats;
 mod limit;
 mod pace;

@@ -58,6 +58,14 @@ impl StoreName {
         }
     }
 
+    /// The one whose load stands for that of all stores with the same files; most stand for themselves.
+    pub(crate) fn with_same_files(self) -> Self {
+        match self {
+            Self::Vmemkv(_) => self,
+            Self::Rival(rival) => Self::Rival(rival.with_same_files()),
+        }
+    }
+
     /// An error for a store that this program does not have.
     pub(crate) fn check_built(self) -> Result<()> {
         match self {

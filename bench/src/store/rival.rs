@@ -82,6 +82,15 @@ impl Rival {
         format!("{}:{}", self.kind.name(), self.configuration.name())
     }
 
+    /// The configuration whose load leaves what this one's would. LMDB's do not shape its tree, and `seed` only
+    /// lengthens the file by a hole when it opens it.
+    pub(super) fn with_same_files(self) -> Self {
+        match self.kind {
+            Kind::Lmdb => Self { configuration: Configuration::Tuned, ..self },
+            Kind::RocksDb | Kind::BlobDb => self,
+        }
+    }
+
     /// An error if this program does not have it.
     pub(super) fn check_built(self) -> Result<()> {
         ensure!(

@@ -1,0 +1,65 @@
+//! What a comparison may keep on the disk. Pure.
+//!
+//! Invariant: corpora, swap file and copies together stay within [`BUDGET_BYTES`], unless a single copy does not fit.
+
+/// For all data of a comparison but what its windows write.
+pub(super) const BUDGET_BYTES: u64 = 40 << 30;
+
+/// What takes space.
+#[derive(Clone, Debug)]
+pub(super) struct DiskBudget {
+    /// Of all corpora, each counted once.
+    pub(super) corpora_bytes: u64,
+    /// Of the swap file that is made for the windows.
+    pub(super) swap_bytes: u64,
+    /// Of the copy of each store that needs one.
+    pub(super) copies_bytes: Vec<u64>,
+}
+
+impl DiskBudget {
+    /// What is left for copies.
+    pub(super) fn room_bytes(&self) -> u64 {
+        BUDGET_BYTES.saturating_sub(self.fixed_bytes())
+    }
+
+    /// Whether all copies may stay from one window to the next.
+    pub(super) fn keeps_copies(&self) -> bool {
+        self.copies_bytes.iter().sum::<u64>() <= self.room_bytes()
+    }
+
+    /// What it takes with one copy at a time.
+    pub(super) fn least_bytes(&self) -> u64 {
+        self.fixed_bytes().saturating_add(self.copies_bytes.iter().copied().max().unwrap_or(0))
+    }
+
+    fn fixed_bytes(&self) -> u64 {
+        self.corpora_bytes.saturating_add(self.swap_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn budget(corpora_gib: u64, swap_gib: u64, copies_gib: &[u64]) -> DiskBudget {
+        DiskBudget {
+            corpora_bytes: corpora_gib << 30,
+            swap_bytes: swap_gib << 30,
+            copies_bytes: copies_gib.iter().map(|gib| gib << 30).collect(),
+        }
+    }
+
+    #[test]
+    fn the_swap_file_takes_room_from_the_copies() {
+        assert!(budget(20, 0, &[12, 8]).keeps_copies());
+        assert!(!budget(20, 1, &[12, 8]).keeps_copies());
+        assert_eq!(budget(23, 8, &[]).room_bytes(), 9 << 30);
+        assert_eq!(budget(39, 8, &[]).room_bytes(), 0);
+    }
+
+    #[test]
+    fn the_least_has_the_largest_copy() {
+        assert_eq!(budget(31, 1, &[4, 8, 5]).least_bytes(), BUDGET_BYTES);
+        assert_eq!(budget(39, 8, &[]).least_bytes(), 47 << 30);
+    }
+}
