@@ -87,6 +87,11 @@ impl Corpus {
         }
     }
 
+    /// This one, and the same as `store` loads it for cells that only read. They differ where `store` copies another's.
+    pub(crate) fn with_that_of(&self, store: StoreName) -> [Self; 2] {
+        [self.clone(), Self { store, ..self.clone() }]
+    }
+
     /// Its place below the directory of all data.
     pub(crate) fn path(&self, dir: &Path) -> PathBuf {
         let (scenario, flavour) = (name(self.scenario), name(self.flavour));

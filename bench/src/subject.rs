@@ -4,6 +4,7 @@
 //! that changes it begins with a fresh synced copy; each window has a process of its own, which finds
 //! the data in the page cache if it fits in memory, and not at all if it is larger.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -93,9 +94,12 @@ impl<'a> Subject<'a> {
         self.batch = keys;
     }
 
-    /// Where the corpus is.
-    pub(crate) fn corpus_path(&self) -> PathBuf {
-        self.corpus.path(self.dir)
+    /// Places and sizes in bytes of its corpus, and of its own from earlier cells if it copies another's now.
+    pub(crate) fn corpora(&self) -> Result<BTreeMap<PathBuf, u64>> {
+        let corpora = self.corpus.with_that_of(self.store);
+        let loaded = corpora.iter().filter(|corpus| corpus.is_complete(self.dir));
+        let places = loaded.map(|corpus| corpus.data(self.dir));
+        places.map(|data| system::disk_bytes(&data).map(|bytes| (data, bytes))).collect()
     }
 
     /// The size of the corpus on disk.

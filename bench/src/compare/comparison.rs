@@ -139,12 +139,17 @@ impl Comparison<'_> {
         let (mut corpora, mut copies_bytes) = (BTreeMap::new(), Vec::new());
         for subject in subjects.values() {
             let bytes = subject.corpus_bytes()?;
-            corpora.insert(subject.corpus_path(), bytes);
+            corpora.extend(subject.corpora()?);
             copies_bytes.extend(subject.needs_copy().then_some(bytes));
         }
         let with_swap_file = self.limit.as_ref().filter(|_| !swap::is_there());
         let swap_bytes = with_swap_file.map_or(0, |limit| limit.swap_bytes);
-        Ok(DiskBudget { corpora_bytes: corpora.values().sum(), swap_bytes, copies_bytes })
+        Ok(DiskBudget {
+            corpora_bytes: corpora.values().sum(),
+            swap_bytes,
+            copies_bytes,
+            may_drop_copies: self.cell.changes_data(),
+        })
     }
 
     /// What the stores of a heat may take.

@@ -1,6 +1,6 @@
 //! What a comparison may keep on the disk. Pure.
 //!
-//! Invariant: corpora, swap file and copies together stay within [`BUDGET_BYTES`], unless a single copy does not fit.
+//! Invariant: corpora, swap file and copies together stay within [`BUDGET_BYTES`], unless the least that a cell needs is more.
 
 /// For all data of a comparison but what its windows write.
 pub(super) const BUDGET_BYTES: u64 = 40 << 30;
@@ -14,6 +14,8 @@ pub(super) struct DiskBudget {
     pub(super) swap_bytes: u64,
     /// Of the copy of each store that needs one.
     pub(super) copies_bytes: Vec<u64>,
+    /// False where a copy is only read, and so is made once for all rounds.
+    pub(super) may_drop_copies: bool,
 }
 
 impl DiskBudget {
@@ -27,9 +29,11 @@ impl DiskBudget {
         self.copies_bytes.iter().sum::<u64>() <= self.room_bytes()
     }
 
-    /// What it takes with one copy at a time.
+    /// What it takes with as few copies at a time as can be.
     pub(super) fn least_bytes(&self) -> u64 {
-        self.fixed_bytes().saturating_add(self.copies_bytes.iter().copied().max().unwrap_or(0))
+        let copies = self.copies_bytes.iter().copied();
+        let bytes = if self.may_drop_copies { copies.max().unwrap_or(0) } else { copies.sum() };
+        self.fixed_bytes().saturating_add(bytes)
     }
 
     fn fixed_bytes(&self) -> u64 {
@@ -46,6 +50,7 @@ mod tests {
             corpora_bytes: corpora_gib << 30,
             swap_bytes: swap_gib << 30,
             copies_bytes: copies_gib.iter().map(|gib| gib << 30).collect(),
+            may_drop_copies: true,
         }
     }
 
@@ -58,7 +63,9 @@ mod tests {
     }
 
     #[test]
-    fn the_least_has_the_largest_copy() {
+    fn the_least_has_the_largest_copy_or_all_that_must_stay() {
+        let read_only = DiskBudget { may_drop_copies: false, ..budget(31, 1, &[4, 8, 5]) };
+        assert_eq!(read_only.least_bytes(), 49 << 30);
         assert_eq!(budget(31, 1, &[4, 8, 5]).least_bytes(), BUDGET_BYTES);
         assert_eq!(budget(39, 8, &[]).least_bytes(), 47 << 30);
     }

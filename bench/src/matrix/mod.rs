@@ -399,7 +399,9 @@ impl Run<'_> {
     fn remove_data(&self, group: &[Cell]) -> Result<()> {
         for cell in group.iter().filter(|cell| cell.loaded_records() > 0) {
             for one in &self.contestants {
-                Corpus::of(cell, one.store).remove(&self.dir).context("remove a corpus")?;
+                for corpus in Corpus::of(cell, one.store).with_that_of(one.store) {
+                    corpus.remove(&self.dir).context("remove a corpus")?;
+                }
             }
         }
         Ok(())
