@@ -26,6 +26,23 @@ fn read(path: &Path) -> Value {
     serde_json::from_slice(&fs::read(path).expect("read")).expect("JSON")
 }
 
+#[cfg(rivals)]
+#[test]
+fn cells_that_write_remove_the_corpus_that_gets_left_on_lmdb() {
+    const CELL: &str = "--scenario 1kb-mem --flavour seed --threads 1 --records 3000 --seconds 0.1 \
+                        --rounds 2 --stores vmemkv,lmdb --dir data";
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");
+    let corpora = || -> Vec<_> {
+        let entries = fs::read_dir(dir.path().join("data")).expect("list");
+        let names = entries.map(|entry| entry.expect("an entry").file_name());
+        names.filter(|name| name.to_string_lossy().starts_with("corpus-")).collect()
+    };
+    bench(dir.path(), &format!("compare --workload get-miss {CELL}"));
+    assert_eq!(corpora().len(), 3, "{:?}", corpora());
+    bench(dir.path(), &format!("matrix --workload delete {CELL}"));
+    assert!(corpora().is_empty(), "{:?}", corpora());
+}
+
 #[test]
 fn a_cell_that_cannot_be_measured_keeps_nobody_from_the_next() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");

@@ -178,3 +178,62 @@ impl Comparison<'_> {
         entries.collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::corpus::Corpus;
+    use crate::workload::{Flavour, Scenario};
+
+    const SWAP_BYTES: u64 = 3 << 30;
+
+    fn cell(workload: Workload) -> Cell {
+        let (scenario, flavour, touch) = (Scenario::Ltm1Kb, Flavour::Seed, Touch::Line);
+        Cell { scenario, workload, flavour, threads: 1, records: 1000, seconds: 1.0, touch }
+    }
+
+    /// Loads the corpus of a cell, and gives its size in bytes.
+    fn load(dir: &Path, workload: Workload, store: &str) -> u64 {
+        let corpus = Corpus::of(&cell(workload), store.parse().expect("a store"));
+        corpus.load(dir).expect("load");
+        system::disk_bytes(&corpus.data(dir)).expect("size")
+    }
+
+    /// Of a cell whose corpora are loaded.
+    fn budget(dir: &Path, workload: Workload, stores: &[&str]) -> DiskBudget {
+        let (cell, scratch) = (cell(workload), Scratch::new(dir).expect("scratch"));
+        let subjects = stores.iter().enumerate().map(|(number, store)| {
+            let store = store.parse().expect("a store");
+            (number, Subject::new(cell, store, dir, &scratch, number).expect("a subject"))
+        });
+        let limit = Some(Limit { memory_bytes: 1 << 30, swap_bytes: SWAP_BYTES, dir: dir.into() });
+        let comparison = Comparison { cell, after: None, rounds: 1, seconds: None, limit, dir };
+        comparison.disk_budget(&subjects.collect()).expect("a budget")
+    }
+
+    #[test]
+    fn the_budget_has_corpora_and_swap_and_the_copies_of_windows_that_write() {
+        let dir = tempfile::tempdir().expect("dir");
+        let stores = ["vmemkv", "vmemkv:bf"];
+        let sizes = stores.map(|store| load(dir.path(), Workload::Delete, store));
+        let writes = budget(dir.path(), Workload::Delete, &stores);
+        assert_eq!(writes.corpora_bytes, sizes[0] + sizes[1]);
+        assert_eq!(writes.copies_bytes, sizes);
+        assert!(writes.may_drop_copies);
+        assert_eq!(writes.swap_bytes, if swap::is_there() { 0 } else { SWAP_BYTES });
+        let reads = budget(dir.path(), Workload::GetMiss, &stores);
+        assert!(reads.copies_bytes.is_empty() && !reads.may_drop_copies, "{reads:?}");
+    }
+
+    #[cfg(rivals)]
+    #[test]
+    fn a_shared_corpus_counts_once_and_one_that_gets_left_counts_too_on_lmdb() {
+        let dir = tempfile::tempdir().expect("dir");
+        let corpora_bytes =
+            || budget(dir.path(), Workload::Delete, &["lmdb:seed", "lmdb:tuned"]).corpora_bytes;
+        let shared_bytes = load(dir.path(), Workload::Delete, "lmdb:seed");
+        assert_eq!(corpora_bytes(), shared_bytes);
+        let left_bytes = load(dir.path(), Workload::GetMiss, "lmdb:seed");
+        assert_eq!(corpora_bytes(), shared_bytes + left_bytes);
+    }
+}
