@@ -251,6 +251,11 @@ impl Scratch {
         self.path(DATA)
     }
 
+    /// What all in it takes on disk.
+    pub(crate) fn bytes(&self) -> Result<u64> {
+        system::disk_bytes(&self.0)
+    }
+
     /// Another directory in it.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)

@@ -34,6 +34,8 @@ pub(crate) struct Subject<'a> {
     shares_corpus: bool,
     /// Whether a copy that was written to stays until the next one overwrites it.
     keeps_copy: bool,
+    /// The most that its copy has taken at the end of a window.
+    largest_copy_bytes: u64,
     after: Option<After>,
     batch: u16,
     /// Those measured so far.
@@ -78,6 +80,7 @@ impl<'a> Subject<'a> {
             has_copy: false,
             shares_corpus: false,
             keeps_copy: true,
+            largest_copy_bytes: 0,
             after: None,
             batch: 1,
             windows: 0,
@@ -110,10 +113,19 @@ impl<'a> Subject<'a> {
         system::disk_bytes(&self.corpus.data(self.dir))
     }
 
+    /// What its copy takes on disk, with as much as a window has added so far; 0 if it needs none.
+    pub(crate) fn copy_bytes(&self) -> Result<u64> {
+        if !self.needs_copy() {
+            return Ok(0);
+        }
+        Ok(self.corpus_bytes()?.max(self.largest_copy_bytes))
+    }
+
     /// Whether the copy for a window that writes stays until the next one: that is better for the
-    /// device, which is slow for a while after gigabytes were freed, and takes space.
-    pub(crate) fn keep_copy(&mut self, keeps: bool) {
+    /// device, which is slow for a while after gigabytes were freed, and takes space. If not, it goes now.
+    pub(crate) fn keep_copy(&mut self, keeps: bool) -> Result<()> {
         self.keeps_copy = keeps;
+        self.drop_copy_unless_kept()
     }
 
     /// Even a window that only reads gets a copy: another subject has the same corpus, which only one may open.
@@ -157,13 +169,22 @@ impl<'a> Subject<'a> {
     }
 
     /// Tidies up after that window, and completes what it found.
-    pub(crate) fn end(&self, played: Result<Checked>) -> Result<Checked> {
-        if !self.keeps_copy && self.cell.changes_data() {
-            self.scratch.clear(&self.name)?;
+    pub(crate) fn end(&mut self, played: Result<Checked>) -> Result<Checked> {
+        let copy = self.scratch.path(&self.name);
+        if copy.exists() {
+            self.largest_copy_bytes = self.largest_copy_bytes.max(system::disk_bytes(&copy)?);
         }
+        self.drop_copy_unless_kept()?;
         let (result, problems) = played?;
         let batch = Some(self.batch).filter(|keys| *keys > 1);
         Ok((CellResult { after: self.after.map(name), batch, ..result }, problems))
+    }
+
+    fn drop_copy_unless_kept(&self) -> Result<()> {
+        if !self.keeps_copy && self.cell.changes_data() {
+            self.scratch.clear(&self.name)?;
+        }
+        Ok(())
     }
 
     /// The data for the next window.

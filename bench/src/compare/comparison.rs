@@ -1,8 +1,8 @@
 //! The rounds of a comparison.
 //!
 //! Invariants: each round measures every store once, in turns with the others of its heat, so what changes
-//! on the machine meanwhile meets all of them; the data stays within its [budget](DiskBudget), or the
-//! user is told.
+//! on the machine meanwhile meets all of them; the data stays within its [budget](DiskBudget) between
+//! windows, or the user is told.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::workload::{After, Cell, Touch, Workload, name};
 use crate::{system, turns};
 
 use super::contestant::Contestant;
-use super::disk_budget::{BUDGET_BYTES, DiskBudget};
+use super::disk_budget::{DiskBudget, DiskWarning};
 use super::heats::{Entry, Room, heats};
 use super::limit::Physical;
 use super::pace::Pace;
@@ -97,22 +97,24 @@ impl Comparison<'_> {
                 subject.share_corpus();
             }
         }
-        let budget = self.disk_budget(&subjects)?;
-        if budget.least_bytes() > BUDGET_BYTES {
-            eprintln!(
-                "vmemkv-bench: this cell takes {:.1} GiB of disk; fewer --stores or --records, or a smaller \
-                 --swap-bytes, take less",
-                budget.least_bytes() as f64 / f64::from(1 << 30)
-            );
-        }
-        subjects.values_mut().for_each(|subject| subject.keep_copy(budget.keeps_copies()));
-        let room = self.room(&budget)?;
+        let mut budget = self.disk_budget(&subjects)?;
+        let mut warning = DiskWarning::default();
+        let mut tell_of = |bytes| {
+            if let Some(words) = warning.of(bytes) {
+                eprintln!("vmemkv-bench: {words}");
+            }
+        };
         let mut pace = Pace::new(&cell, rounds, subjects.len() as u32);
         let mut shortest_s = cell.seconds;
         for round in 1..=rounds {
             let window_s = self.seconds.unwrap_or_else(|| pace.window_s());
             shortest_s = shortest_s.min(window_s);
             subjects.retain(|&number, _| contestants[number].failure.is_none());
+            // Anew each round: what a window writes depends on the drive, and is known only afterwards.
+            budget.copies_bytes = copies_bytes(&subjects)?;
+            tell_of(budget.least_bytes());
+            subjects.values_mut().try_for_each(|one| one.keep_copy(budget.keeps_copies()))?;
+            let room = self.room(&budget)?;
             for heat in heats(self.entries(&subjects, &contestants)?, room) {
                 let began = Instant::now();
                 let mut heat: Vec<_> =
@@ -125,6 +127,7 @@ impl Comparison<'_> {
                 let played = turns::play(players.collect());
                 runner::check_interrupt()?;
                 let took_each = began.elapsed() / heat.len() as u32;
+                tell_of(budget.total_bytes(scratch.bytes()?));
                 for ((&number, subject), played) in heat.into_iter().zip(played) {
                     is_sound &= contestants[number].add(subject.end(played));
                     pace.add(took_each, window_s);
@@ -136,18 +139,16 @@ impl Comparison<'_> {
     }
 
     fn disk_budget(&self, subjects: &Subjects<'_>) -> Result<DiskBudget> {
-        let (mut corpora, mut copies_bytes) = (BTreeMap::new(), Vec::new());
+        let mut corpora = BTreeMap::new();
         for subject in subjects.values() {
-            let bytes = subject.corpus_bytes()?;
             corpora.extend(subject.corpora()?);
-            copies_bytes.extend(subject.needs_copy().then_some(bytes));
         }
         let with_swap_file = self.limit.as_ref().filter(|_| !swap::is_there());
         let swap_bytes = with_swap_file.map_or(0, |limit| limit.swap_bytes);
         Ok(DiskBudget {
             corpora_bytes: corpora.values().sum(),
             swap_bytes,
-            copies_bytes,
+            copies_bytes: copies_bytes(subjects)?,
             may_drop_copies: self.cell.changes_data(),
         })
     }
@@ -170,13 +171,18 @@ impl Comparison<'_> {
                 // In the page cache, and perhaps in a cache of the store's own.
                 None => 2 * corpus_bytes + PROCESS_BYTES,
             };
-            let disk_bytes = if subject.needs_copy() { corpus_bytes } else { 0 };
+            let disk_bytes = subject.copy_bytes()?;
             let ops_per_s = contestants[number].speed().unwrap_or(0.0);
             let is_rival = contestants[number].name != contestants[0].name;
             Ok(Entry { number, is_rival, ops_per_s, needs: Room { memory_bytes, disk_bytes } })
         });
         entries.collect()
     }
+}
+
+/// Of each subject that needs a copy.
+fn copies_bytes(subjects: &Subjects<'_>) -> Result<Vec<u64>> {
+    subjects.values().filter(|subject| subject.needs_copy()).map(Subject::copy_bytes).collect()
 }
 
 #[cfg(test)]
@@ -223,6 +229,32 @@ mod tests {
         assert_eq!(writes.swap_bytes, if swap::is_there() { 0 } else { SWAP_BYTES });
         let reads = budget(dir.path(), Workload::GetMiss, &stores);
         assert!(reads.copies_bytes.is_empty() && !reads.may_drop_copies, "{reads:?}");
+    }
+
+    #[test]
+    fn the_most_that_a_window_left_counts_from_then_on_even_if_its_copy_is_gone() {
+        let dir = tempfile::tempdir().expect("dir");
+        let (dir, cell) = (dir.path(), cell(Workload::Delete));
+        let corpus_bytes = load(dir, cell.workload, "vmemkv");
+        let store = "vmemkv".parse().expect("a store");
+        let scratch = Scratch::new(dir).expect("scratch");
+        let mut subject = Subject::new(cell, store, dir, &scratch, 0).expect("a subject");
+
+        let (copy, corpus) = (scratch.path("0"), Corpus::of(&cell, store).data(dir));
+        scratch.copy("0", &corpus).expect("a copy");
+        subject.keep_copy(false).expect("remove");
+        assert!(!copy.exists(), "the copy that was kept so far is still there");
+
+        let mut window = |names: &[&str]| {
+            names.iter().try_for_each(|name| scratch.copy(name, &corpus)).expect("a copy");
+            let bytes = scratch.bytes().expect("size");
+            subject.end(Err(anyhow::anyhow!("no figure"))).expect_err("the window's own error");
+            assert!(!copy.exists());
+            bytes
+        };
+        let written_bytes = window(&["0", "0/written"]);
+        assert!(written_bytes > window(&["0"]).max(corpus_bytes));
+        assert_eq!(copies_bytes(&Subjects::from([(0, subject)])).expect("sizes"), [written_bytes]);
     }
 
     #[cfg(rivals)]

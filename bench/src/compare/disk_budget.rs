@@ -1,9 +1,10 @@
 //! What a comparison may keep on the disk. Pure.
 //!
-//! Invariant: corpora, swap file and copies together stay within [`BUDGET_BYTES`], unless the least that a cell needs is more.
+//! Invariant: corpora, swap file and copies together stay within [`BUDGET_BYTES`], unless the least that a cell needs is more,
+//! or a window leaves more than those before it. A [`DiskWarning`] tells of both. What a store frees before it closes is not seen.
 
-/// For all data of a comparison but what its windows write.
-pub(super) const BUDGET_BYTES: u64 = 40 << 30;
+/// For all data of a comparison.
+const BUDGET_BYTES: u64 = 40 << 30;
 
 /// What takes space.
 #[derive(Clone, Debug)]
@@ -12,7 +13,7 @@ pub(super) struct DiskBudget {
     pub(super) corpora_bytes: u64,
     /// Of the swap file that is made for the windows.
     pub(super) swap_bytes: u64,
-    /// Of the copy of each store that needs one.
+    /// Of the copy of each store that needs one, with what its windows have added.
     pub(super) copies_bytes: Vec<u64>,
     /// False where a copy is only read, and so is made once for all rounds.
     pub(super) may_drop_copies: bool,
@@ -33,11 +34,38 @@ impl DiskBudget {
     pub(super) fn least_bytes(&self) -> u64 {
         let copies = self.copies_bytes.iter().copied();
         let bytes = if self.may_drop_copies { copies.max().unwrap_or(0) } else { copies.sum() };
-        self.fixed_bytes().saturating_add(bytes)
+        self.total_bytes(bytes)
+    }
+
+    /// What it takes with copies of so many bytes.
+    pub(super) fn total_bytes(&self, copies_bytes: u64) -> u64 {
+        self.fixed_bytes().saturating_add(copies_bytes)
     }
 
     fn fixed_bytes(&self) -> u64 {
         self.corpora_bytes.saturating_add(self.swap_bytes)
+    }
+}
+
+/// What the user is told of a cell that passes the budget.
+#[derive(Default)]
+pub(super) struct DiskWarning {
+    told_bytes: u64,
+}
+
+impl DiskWarning {
+    /// The words for a cell that takes `bytes`; none within the budget, or within a GiB of what was told.
+    pub(super) fn of(&mut self, bytes: u64) -> Option<String> {
+        const GIB: u64 = 1 << 30;
+        if bytes <= BUDGET_BYTES.max(self.told_bytes.saturating_add(GIB)) {
+            return None;
+        }
+        self.told_bytes = bytes;
+        Some(format!(
+            "this cell takes {:.1} GiB of disk; fewer --stores or --records, or a smaller --swap-bytes, \
+             take less",
+            bytes as f64 / GIB as f64
+        ))
     }
 }
 
@@ -68,5 +96,15 @@ mod tests {
         assert_eq!(read_only.least_bytes(), 49 << 30);
         assert_eq!(budget(31, 1, &[4, 8, 5]).least_bytes(), BUDGET_BYTES);
         assert_eq!(budget(39, 8, &[]).least_bytes(), 47 << 30);
+    }
+
+    #[test]
+    fn the_user_is_told_when_the_budget_is_passed_and_again_a_gib_further() {
+        let mut warning = DiskWarning::default();
+        assert_eq!(warning.of(BUDGET_BYTES), None);
+        assert!(warning.of(BUDGET_BYTES + 1).is_some());
+        assert_eq!(warning.of(41 << 30), None);
+        let words = warning.of(budget(31, 1, &[]).total_bytes(27 << 29)).expect("a warning");
+        assert!(words.starts_with("this cell takes 45.5 GiB of disk"), "{words}");
     }
 }

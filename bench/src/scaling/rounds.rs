@@ -98,7 +98,7 @@ impl Rounds<'_> {
             let players = subjects.iter_mut().map(|subject| subject.begin(cell.seconds, limit));
             let played = turns::play(players.collect());
             runner::check_interrupt()?;
-            for ((subject, played), windows) in subjects.iter().zip(played).zip(&mut all) {
+            for ((subject, played), windows) in subjects.iter_mut().zip(played).zip(&mut all) {
                 let (result, problems) = subject.end(played)?;
                 ensure!(problems.is_empty(), "{}", problems.join("; "));
                 windows.0.push(result);
