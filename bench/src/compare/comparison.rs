@@ -145,9 +145,15 @@ impl Comparison<'_> {
         }
         let with_swap_file = self.limit.as_ref().filter(|_| !swap::is_there());
         let swap_bytes = with_swap_file.map_or(0, |limit| limit.swap_bytes);
+        let job_bytes = match self.after {
+            // LMDB writes all its data anew, beside the old.
+            Some(After::Defragment) => corpora.values().copied().max().unwrap_or(0),
+            None => 0,
+        };
         Ok(DiskBudget {
             corpora_bytes: corpora.values().sum(),
             swap_bytes,
+            job_bytes,
             copies_bytes: copies_bytes(subjects)?,
             may_drop_copies: self.cell.changes_data(),
         })
@@ -207,13 +213,22 @@ mod tests {
 
     /// Of a cell whose corpora are loaded.
     fn budget(dir: &Path, workload: Workload, stores: &[&str]) -> DiskBudget {
+        budget_after(None, dir, workload, stores)
+    }
+
+    fn budget_after(
+        after: Option<After>,
+        dir: &Path,
+        workload: Workload,
+        stores: &[&str],
+    ) -> DiskBudget {
         let (cell, scratch) = (cell(workload), Scratch::new(dir).expect("scratch"));
         let subjects = stores.iter().enumerate().map(|(number, store)| {
             let store = store.parse().expect("a store");
             (number, Subject::new(cell, store, dir, &scratch, number).expect("a subject"))
         });
         let limit = Some(Limit { memory_bytes: 1 << 30, swap_bytes: SWAP_BYTES, dir: dir.into() });
-        let comparison = Comparison { cell, after: None, rounds: 1, seconds: None, limit, dir };
+        let comparison = Comparison { cell, after, rounds: 1, seconds: None, limit, dir };
         comparison.disk_budget(&subjects.collect()).expect("a budget")
     }
 
@@ -229,6 +244,16 @@ mod tests {
         assert_eq!(writes.swap_bytes, if swap::is_there() { 0 } else { SWAP_BYTES });
         let reads = budget(dir.path(), Workload::GetMiss, &stores);
         assert!(reads.copies_bytes.is_empty() && !reads.may_drop_copies, "{reads:?}");
+    }
+
+    #[test]
+    fn a_defragment_has_room_to_write_the_largest_corpus_anew() {
+        let dir = tempfile::tempdir().expect("dir");
+        let (dir, workload, stores) = (dir.path(), Workload::ScanZipf, ["vmemkv", "vmemkv:bf"]);
+        let sizes = stores.map(|store| load(dir, workload, store));
+        let budget_after = |after| budget_after(after, dir, workload, &stores);
+        assert_eq!(budget_after(None).job_bytes, 0);
+        assert_eq!(budget_after(Some(After::Defragment)).job_bytes, sizes[0].max(sizes[1]));
     }
 
     #[test]

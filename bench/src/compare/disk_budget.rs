@@ -1,7 +1,7 @@
 //! What a comparison may keep on the disk. Pure.
 //!
-//! Invariant: corpora, swap file and copies together stay within [`BUDGET_BYTES`], unless the least that a cell needs is more,
-//! or a window leaves more than those before it. A [`DiskWarning`] tells of both. What a store frees before it closes is not seen.
+//! Invariant: corpora, swap file, copies and a job's room stay within [`BUDGET_BYTES`], unless the least that a cell needs is more,
+//! or a window leaves more than those before it. A [`DiskWarning`] tells of both. What a window frees before it closes is not seen.
 
 /// For all data of a comparison.
 const BUDGET_BYTES: u64 = 40 << 30;
@@ -13,6 +13,8 @@ pub(super) struct DiskBudget {
     pub(super) corpora_bytes: u64,
     /// Of the swap file that is made for the windows.
     pub(super) swap_bytes: u64,
+    /// What a job before a window may write before it frees anything. One store does its job at a time.
+    pub(super) job_bytes: u64,
     /// Of the copy of each store that needs one, with what its windows have added.
     pub(super) copies_bytes: Vec<u64>,
     /// False where a copy is only read, and so is made once for all rounds.
@@ -43,7 +45,7 @@ impl DiskBudget {
     }
 
     fn fixed_bytes(&self) -> u64 {
-        self.corpora_bytes.saturating_add(self.swap_bytes)
+        self.corpora_bytes.saturating_add(self.swap_bytes).saturating_add(self.job_bytes)
     }
 }
 
@@ -77,6 +79,7 @@ mod tests {
         DiskBudget {
             corpora_bytes: corpora_gib << 30,
             swap_bytes: swap_gib << 30,
+            job_bytes: 0,
             copies_bytes: copies_gib.iter().map(|gib| gib << 30).collect(),
             may_drop_copies: true,
         }
@@ -88,6 +91,14 @@ mod tests {
         assert!(!budget(20, 1, &[12, 8]).keeps_copies());
         assert_eq!(budget(23, 8, &[]).room_bytes(), 9 << 30);
         assert_eq!(budget(39, 8, &[]).room_bytes(), 0);
+    }
+
+    #[test]
+    fn a_job_takes_room_from_the_copies() {
+        let without = budget(22, 1, &[5, 8]);
+        let with = DiskBudget { job_bytes: 8 << 30, ..without.clone() };
+        assert!(without.keeps_copies() && !with.keeps_copies());
+        assert_eq!((with.room_bytes(), with.least_bytes()), (9 << 30, 39 << 30));
     }
 
     #[test]
