@@ -211,6 +211,16 @@ mod tests {
         system::disk_bytes(&corpus.data(dir)).expect("size")
     }
 
+    /// What is allocated to a file includes the file system's own blocks for it, which may come and go between two looks.
+    #[track_caller]
+    fn assert_sizes(found: &[u64], expected: &[u64]) {
+        const SLACK_BYTES: u64 = 64 << 10;
+        let is_near = |(found, expected): (&u64, &u64)| found.abs_diff(*expected) <= SLACK_BYTES;
+        let are_near = found.len() == expected.len() && found.iter().zip(expected).all(is_near);
+        assert!(are_near, "{found:?} bytes, not {expected:?}");
+        assert!(expected.iter().all(|bytes| *bytes > 4 * SLACK_BYTES), "too small to tell");
+    }
+
     /// Of a cell whose corpora are loaded.
     fn budget(dir: &Path, workload: Workload, stores: &[&str]) -> DiskBudget {
         budget_after(None, dir, workload, stores)
@@ -238,8 +248,8 @@ mod tests {
         let stores = ["vmemkv", "vmemkv:bf"];
         let sizes = stores.map(|store| load(dir.path(), Workload::Delete, store));
         let writes = budget(dir.path(), Workload::Delete, &stores);
-        assert_eq!(writes.corpora_bytes, sizes[0] + sizes[1]);
-        assert_eq!(writes.copies_bytes, sizes);
+        assert_sizes(&[writes.corpora_bytes], &[sizes[0] + sizes[1]]);
+        assert_sizes(&writes.copies_bytes, &sizes);
         assert!(writes.may_drop_copies);
         assert_eq!(writes.swap_bytes, if swap::is_there() { 0 } else { SWAP_BYTES });
         let reads = budget(dir.path(), Workload::GetMiss, &stores);
@@ -251,9 +261,11 @@ mod tests {
         let dir = tempfile::tempdir().expect("dir");
         let (dir, workload, stores) = (dir.path(), Workload::ScanZipf, ["vmemkv", "vmemkv:bf"]);
         let sizes = stores.map(|store| load(dir, workload, store));
+        let second = Corpus::of(&cell(workload), stores[1].parse().expect("a store")).data(dir);
+        std::fs::write(second.join("more"), vec![1; 1 << 20]).expect("a larger corpus");
         let budget_after = |after| budget_after(after, dir, workload, &stores);
         assert_eq!(budget_after(None).job_bytes, 0);
-        assert_eq!(budget_after(Some(After::Defragment)).job_bytes, sizes[0].max(sizes[1]));
+        assert_sizes(&[budget_after(Some(After::Defragment)).job_bytes], &[sizes[1] + (1 << 20)]);
     }
 
     #[test]
@@ -279,7 +291,8 @@ mod tests {
         };
         let written_bytes = window(&["0", "0/written"]);
         assert!(written_bytes > window(&["0"]).max(corpus_bytes));
-        assert_eq!(copies_bytes(&Subjects::from([(0, subject)])).expect("sizes"), [written_bytes]);
+        let sizes = copies_bytes(&Subjects::from([(0, subject)])).expect("sizes");
+        assert_sizes(&sizes, &[written_bytes]);
     }
 
     #[cfg(rivals)]
@@ -289,8 +302,8 @@ mod tests {
         let corpora_bytes =
             || budget(dir.path(), Workload::Delete, &["lmdb:seed", "lmdb:tuned"]).corpora_bytes;
         let shared_bytes = load(dir.path(), Workload::Delete, "lmdb:seed");
-        assert_eq!(corpora_bytes(), shared_bytes);
+        assert_sizes(&[corpora_bytes()], &[shared_bytes]);
         let left_bytes = load(dir.path(), Workload::GetMiss, "lmdb:seed");
-        assert_eq!(corpora_bytes(), shared_bytes + left_bytes);
+        assert_sizes(&[corpora_bytes()], &[shared_bytes + left_bytes]);
     }
 }
