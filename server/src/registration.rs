@@ -58,7 +58,7 @@ pub(crate) async fn run(node: Arc<Node>) {
                 failure
             }
             Err(failure) => {
-                tracing::warn!(%failure, "registration failed");
+                tracing::warn!(%failure, "registration failed; trying again");
                 failure
             }
         };

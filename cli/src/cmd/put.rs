@@ -23,7 +23,7 @@ Examples:
   vmemkv put lock me --if-absent                 exit status 1 if the key exists
   vmemkv put counter 2 --if-value 1              compare and set
   vmemkv put session:7 Ada --ttl 30m             gone after half an hour
-  vmemkv put from 70 to 30                       two keys as one: both or none
+  vmemkv put alice 70 bob 30                     two keys as one: both or none
   vmemkv put 00ff 01 --encoding hex";
 
 /// Flags of `vmemkv put`.
