@@ -4,6 +4,8 @@
 //! Invariants: a command that is listed works, or asks the service and reports its answer; help texts
 //! show an example.
 
+mod tip;
+
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fmt;
@@ -73,7 +75,7 @@ pub struct Globals {
     /// Print JSON, for scripts; errors on stderr too
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
-    /// How long the command may take, such as 500ms, 5s or 2m [default: 10s a call]
+    /// How long the command may take, such as 500ms, 5s or 2m; a bare number is seconds [default: 10s a call]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     #[arg(help_heading = "Global options")]
     pub timeout: Option<Duration>,
@@ -118,7 +120,9 @@ impl Cli {
     /// Reads the command line, with the program's name first.
     pub fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let mut command = Self::command();
-        let matches = command.try_get_matches_from_mut(arguments)?;
+        let matches = command
+            .try_get_matches_from_mut(arguments)
+            .map_err(|error| tip::with_tip(error, arguments))?;
         let mut cli =
             Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         cli.globals.command = matches.subcommand_name().unwrap_or_default().to_owned();

@@ -1,8 +1,10 @@
 //! What a command prints, and where: data on stdout, everything else on stderr.
 //!
 //! Invariants: with `--json` stdout carries JSON only; a write to a pipe whose reader has gone ends
-//! the command quietly; nothing here panics on a failed write.
+//! the command quietly; nothing here panics on a failed write; keys and values reach a pipe as they are,
+//! and a terminal without the control characters that steer it (but for `get --file`, which is exact).
 
+use std::borrow::Cow;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
@@ -43,6 +45,19 @@ impl Output {
         self.stderr_is_terminal
     }
 
+    /// Keys and values as one line for stdout, with tabs between them; [`printable`] on a terminal.
+    pub fn fields<'a>(self, fields: impl IntoIterator<Item = &'a str>) -> String {
+        let shown = |field: &'a str| -> Cow<'a, str> {
+            if self.stdout_is_terminal { printable(field).into() } else { field.into() }
+        };
+        fields.into_iter().map(shown).collect::<Vec<_>>().join("\t")
+    }
+
+    /// A value that has stdout to itself: the same, but it keeps its lines and tabs.
+    pub fn paragraph(self, text: &str) -> String {
+        if self.stdout_is_terminal { printable_lines(text) } else { text.to_owned() }
+    }
+
     /// One line of text on stdout.
     pub fn line(self, text: impl AsRef<str>) -> Result {
         let mut out = self.writer();
@@ -62,7 +77,8 @@ impl Output {
 
     /// Many lines on stdout, buffered.
     pub fn writer(self) -> Lines {
-        Lines { out: BufWriter::with_capacity(64 << 10, io::stdout()) }
+        let is_json_on_terminal = self.json && self.stdout_is_terminal;
+        Lines { out: BufWriter::with_capacity(64 << 10, io::stdout()), is_json_on_terminal }
     }
 
     /// One line for a person on stderr; not a result, and lost without harm.
@@ -83,11 +99,14 @@ impl Output {
 #[derive(Debug)]
 pub struct Lines {
     out: BufWriter<Stdout>,
+    is_json_on_terminal: bool,
 }
 
 impl Lines {
     /// One line.
     pub fn line(&mut self, text: &str) -> Result {
+        let shown = self.is_json_on_terminal.then(|| printable_json(text));
+        let text = shown.as_deref().unwrap_or(text);
         let written = self.out.write_all(text.as_bytes()).and_then(|()| self.out.write_all(b"\n"));
         written.map_err(|error| Failure::io("write to stdout", &error))
     }
@@ -153,11 +172,28 @@ impl Grid {
 
 /// Text for a terminal: control characters are shown, not obeyed.
 pub fn printable(text: &str) -> String {
-    if !text.chars().any(char::is_control) {
-        return text.to_owned();
-    }
-    text.chars().fold(String::with_capacity(text.len() + 8), |mut shown, c| {
-        if c.is_control() {
+    escaped(text, char::is_control)
+}
+
+/// [`printable`], except that line ends and tabs stay.
+pub fn printable_lines(text: &str) -> String {
+    escaped(&text.replace("\r\n", "\n"), |c| c.is_control() && !matches!(c, '\n' | '\t'))
+}
+
+/// The same JSON, with escapes also for the control characters that it may hold as they are: DEL and C1.
+pub fn printable_json(json: &str) -> String {
+    json.chars().fold(String::with_capacity(json.len()), |mut shown, c| {
+        match c {
+            '\u{7f}'..='\u{9f}' => shown.push_str(&format!("\\u{:04x}", u32::from(c))),
+            _ => shown.push(c),
+        }
+        shown
+    })
+}
+
+fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> String {
+    text.chars().fold(String::with_capacity(text.len()), |mut shown, c| {
+        if is_escaped(c) {
             shown.extend(c.escape_default());
         } else {
             shown.push(c);

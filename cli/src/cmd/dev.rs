@@ -343,29 +343,30 @@ fn announce(
         }));
     }
     let shown = data.display();
+    let page = format!("{}://{http}/", if tls.is_set() { "https" } else { "http" });
     if !context.output.stdout_is_terminal() {
         let server = server.grpc_addr();
-        return context
-            .output
-            .line(format!("ready: router {grpc}, server {server}, data {shown}, pid {pid}"));
+        return context.output.line(format!(
+            "ready: router {grpc}, server {server}, data {shown}, pid {pid}, page {page}"
+        ));
     }
     let mut addr = match grpc.port() {
         7400 => String::new(),
         _ => format!(" --addr {}", reachable(grpc)),
     };
-    let (mut http_scheme, mut grpcurl) = ("http", "-plaintext".to_owned());
+    let mut grpcurl = "-plaintext".to_owned();
     if let (Some(ca), Some(cert), Some(key)) = (&tls.ca, &tls.cert, &tls.key) {
         // Its own certificate is one that the service trusts.
         let (ca, cert, key) = (ca.display(), cert.display(), key.display());
         addr = format!("{addr} --ca {ca} --cert {cert} --key {key}");
-        (http_scheme, grpcurl) = ("https", format!("-cacert {ca} -cert {cert} -key {key}"));
+        grpcurl = format!("-cacert {ca} -cert {cert} -key {key}");
     }
     context.output.line(format!(
         "\
 vmemkv is ready.
 
   gRPC    {grpc}   (any language; try: grpcurl {grpcurl} {grpc} list)
-  page    {http_scheme}://{http}/   (open it in a browser; metrics and health are there too)
+  page    {page}   (open it in a browser; metrics and health are there too)
   data    {shown}
 
 First steps, in another terminal:

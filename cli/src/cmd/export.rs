@@ -4,7 +4,7 @@
 //! which `--resume` cuts back to its last whole record and goes on behind.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -29,6 +29,7 @@ interrupted export has left, if anything; FILE.vmemkv-export says of which clust
 that is, and others are refused. Writes that run meanwhile are in the file or not.
 Data that is not UTF-8 needs --encoding hex or base64. Of a key that expires JSON lines say when,
 as \"expiry_ms\" (milliseconds since 1970); CSV and TSV do not: after an import it stays.
+A terminal is shown control characters as escapes: to keep an export, run it without one (no -t).
 
 Examples:
   vmemkv export all.jsonl
@@ -82,14 +83,15 @@ pub async fn run(args: &ExportArgs, context: &Context) -> Result {
     let mut progress = Progress::start("export", context.output, None);
     let mut tally = Tally::default();
     if to_stdout || special {
-        let output: Box<dyn Write + Send> = if to_stdout {
-            Box::new(io::stdout())
+        let (is_terminal, output): (_, Box<dyn Write + Send>) = if to_stdout {
+            (context.output.stdout_is_terminal(), Box::new(io::stdout()))
         } else {
             let file = OpenOptions::new().write(true).append(is_descriptor).open(&args.file);
-            Box::new(file.map_err(|error| write_failure(&args.file, &error))?)
+            let file = file.map_err(|error| write_failure(&args.file, &error))?;
+            (file.is_terminal(), Box::new(file))
         };
-        let mut writer =
-            RecordWriter::new(BufWriter::with_capacity(BUFFER_BYTES, output), args.format);
+        let output = BufWriter::with_capacity(BUFFER_BYTES, output);
+        let mut writer = RecordWriter::new(output, args.format).on_terminal(is_terminal);
         writer.header().map_err(|error| write_failure(&args.file, &error))?;
         write(args, context, range, &mut writer, &mut tally, &mut progress).await?;
         writer.flush().map_err(|error| write_failure(&args.file, &error))?;

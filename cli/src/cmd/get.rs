@@ -16,6 +16,7 @@ Examples:
   vmemkv get user:1 --file picture.jpg  write exactly its bytes to a file
   vmemkv get 00ff --encoding hex        key and value in hex
 
+A terminal is shown control characters as escapes; a pipe gets them as they are.
 Exit status 3: there is no such key.";
 
 /// Flags of `vmemkv get`.
@@ -43,11 +44,26 @@ pub async fn run(args: &GetArgs, context: &Context) -> Result {
         return std::fs::write(path, &value)
             .map_err(|error| Failure::io(format!("write {}", path.display()), &error));
     }
-    let text = args.encoding.encode("the value", &value).map_err(Failure::failed)?;
-    context.output.either(
+    let (output, counter) = (context.output, as_counter(&value));
+    let text = args.encoding.encode("the value", &value).map_err(|reason| match &counter {
+        Some(counter) => Failure::failed(reason).with_hint(counter),
+        None => Failure::failed(reason),
+    })?;
+    output.either(
         || serde_json::json!({ "key": args.key, "value": text, "encoding": args.encoding.name() }),
-        || text.clone(),
-    )
+        || output.paragraph(&text),
+    )?;
+    let is_for_a_person = output.stdout_is_terminal() && !output.is_json();
+    if let Some(counter) = counter.filter(|_| is_for_a_person && text.contains('\0')) {
+        output.note(counter);
+    }
+    Ok(())
+}
+
+/// What a value means if `vmemkv increment` wrote it; nothing but its length tells that.
+fn as_counter(value: &[u8]) -> Option<String> {
+    let number = i64::from_le_bytes(value.try_into().ok()?);
+    Some(format!("if it is a counter, it is at {number}"))
 }
 
 /// The bytes of a key on the command line.

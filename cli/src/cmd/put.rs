@@ -15,10 +15,12 @@ use crate::args::parse_duration;
 use crate::context::{Context, client_failure};
 use crate::encoding::Encoding;
 use crate::failure::{Failure, Result};
+use crate::output::count_text;
 
 const EXAMPLES: &str = "\
 Examples:
   vmemkv put user:1 Ada
+  vmemkv put user:1 'Ada Lovelace'               several words are one value only in quotes
   vmemkv put user:1 --file picture.jpg           the value is the file's bytes
   vmemkv put lock me --if-absent                 exit status 1 if the key exists
   vmemkv put counter 2 --if-value 1              compare and set
@@ -51,7 +53,7 @@ pub struct PutArgs {
     /// Only if the key has this value
     #[arg(long, group = "condition", value_name = "VALUE", allow_hyphen_values = true)]
     pub if_value: Option<String>,
-    /// The key expires: it is gone this long after the write, such as 500ms, 30s, 5m, 2h or 7d
+    /// The key expires: it is gone this long after the write, such as 500ms, 30s, 5m, 2h or 7d; a bare number is seconds
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
     /// How key and value are written
@@ -102,17 +104,18 @@ async fn put_together(
     let mut operations = vec![Operation::put_with(first.0, first.1, options)];
     for pair in args.more.chunks(2) {
         let [key, value] = pair else {
-            return Err(Failure::usage(format!("name a value for the key {:?} too", pair[0])));
+            return Err(Failure::usage(format!("name a value for the key {:?} too", pair[0]))
+                .with_hint("a value of several words needs quotes around it"));
         };
         let value = args.encoding.decode("the value", value).map_err(Failure::usage)?;
         operations.push(Operation::put_with(key_argument(args.encoding, key)?, value, options));
     }
+    // With their number, since a value of several words whose quotes were forgotten gets here too.
+    let done = format!("ok, {}", count_text(operations.len(), "key"));
     let client = context.client().await?;
     let written = client.write_atomic(operations).await.map_err(client_failure)?;
     let Some(at) = written.refused_by else {
-        return context
-            .output
-            .either(|| serde_json::json!({ "applied": true }), || "ok".to_owned());
+        return context.output.either(|| serde_json::json!({ "applied": true }), || done);
     };
     let key = at.checked_sub(1).and_then(|at| args.more.get(2 * at)).unwrap_or(&args.key);
     if context.output.is_json() {

@@ -9,12 +9,12 @@ use futures::TryStreamExt as _;
 use crate::context::{Context, client_failure};
 use crate::encoding::{Encoding, show_key};
 use crate::failure::{Failure, Result};
-use crate::output::printable;
+use crate::output::Output;
 use crate::range::RangeArgs;
 
 const EXAMPLES: &str = "\
-Prints the key, a tab and the value on a line, as they are: values that hold tabs or line ends are
-told apart with --json or --encoding hex.
+Prints the key, a tab and the value on a line. A terminal is shown control characters as escapes;
+a pipe gets them as they are, so tell values with tabs or line ends apart by --json or --encoding hex.
 
 Examples:
   vmemkv scan --prefix user: --limit 10
@@ -78,7 +78,7 @@ pub async fn run(args: &ScanArgs, context: &Context) -> Result {
         };
         let line = text("the key", &entry.key).and_then(|key| {
             let value = if args.keys_only { None } else { Some(text("the value", &entry.value)?) };
-            Ok(line_of(output.is_json(), key, value))
+            Ok(line_of(output, &key, value.as_deref()))
         });
         let line = match line {
             Ok(line) => line,
@@ -87,22 +87,16 @@ pub async fn run(args: &ScanArgs, context: &Context) -> Result {
                 return Err(failure);
             }
         };
-        if output.stdout_is_terminal() && !output.is_json() {
-            let shown: Vec<_> = line.splitn(2, '\t').map(printable).collect();
-            lines.line(&shown.join("\t"))?;
-        } else {
-            lines.line(&line)?;
-        }
+        lines.line(&line)?;
     }
     lines.finish()
 }
 
-fn line_of(json: bool, key: String, value: Option<String>) -> String {
-    match (json, value) {
+fn line_of(output: Output, key: &str, value: Option<&str>) -> String {
+    match (output.is_json(), value) {
         (true, Some(value)) => serde_json::json!({ "key": key, "value": value }).to_string(),
         (true, None) => serde_json::json!({ "key": key }).to_string(),
-        (false, Some(value)) => format!("{key}\t{value}"),
-        (false, None) => key,
+        (false, value) => output.fields([key].into_iter().chain(value)),
     }
 }
 
@@ -112,7 +106,7 @@ mod tests {
 
     #[test]
     fn lines() {
-        let line = |json, value: Option<&str>| line_of(json, "k".into(), value.map(str::to_owned));
+        let line = |json, value| line_of(Output::new(json), "k", value);
         assert_eq!(line(false, Some("v")), "k\tv");
         assert_eq!(line(false, None), "k");
         assert_eq!(line(true, Some("v")), r#"{"key":"k","value":"v"}"#);

@@ -14,7 +14,7 @@ use vmemkv_client::{Change, Changes};
 use crate::context::{Context, client_failure};
 use crate::encoding::Encoding;
 use crate::failure::{Failure, Result};
-use crate::output::Lines;
+use crate::output::{Lines, Output};
 use crate::process::EndSignals;
 use crate::range::RangeArgs;
 
@@ -23,7 +23,8 @@ const KEEP_EVERY: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Prints put, the key and the value, or delete and the key, with tabs between them, from now on until
-it is interrupted or --timeout is over. Then it says which token leads on from there.
+it is interrupted or --timeout is over. Then it says which token leads on from there. A terminal is
+shown control characters as escapes; a pipe gets them as they are.
 
 With --json the first line has the kind \"begin\": what is written after it is seen. Each line has a
 token, from which a later watch goes on; of a range in several shards some changes before it may
@@ -65,8 +66,7 @@ pub async fn run(args: &WatchArgs, context: &Context) -> Result {
     let changes = client.watch_from(range, token).await.map_err(client_failure)?;
     let lines = context.output.writer();
     let kept = args.keep.as_deref().map(|path| (path, Instant::now()));
-    let mut watch =
-        Watch { args, json: context.output.is_json(), changes, lines, kept, stuck_at: None };
+    let mut watch = Watch { args, output: context.output, changes, lines, kept, stuck_at: None };
     let ended = {
         let time = async {
             match context.globals.timeout {
@@ -84,7 +84,7 @@ pub async fn run(args: &WatchArgs, context: &Context) -> Result {
         return ended;
     }
     watch.rest()?;
-    if !watch.json {
+    if !context.output.is_json() {
         context.output.note(format!("to go on from here: --from {}", watch.token()));
     }
     ended
@@ -113,7 +113,7 @@ fn beginning(args: &WatchArgs) -> Result<Bytes> {
 
 struct Watch<'a> {
     args: &'a WatchArgs,
-    json: bool,
+    output: Output,
     changes: Changes,
     lines: Lines,
     /// Where the token is kept, and when it was written last.
@@ -124,7 +124,7 @@ struct Watch<'a> {
 
 impl Watch<'_> {
     async fn follow(&mut self) -> Result {
-        if self.json {
+        if self.output.is_json() {
             self.event("begin", None, None)?;
         }
         self.rest()?;
@@ -154,11 +154,10 @@ impl Watch<'_> {
         let key = text("the key", &change.key)?;
         let value = change.value.as_ref().map(|value| text("the value", value)).transpose()?;
         let kind = if value.is_some() { "put" } else { "delete" };
-        if self.json {
+        if self.output.is_json() {
             return self.event(kind, Some(&key), value.as_deref());
         }
-        let value = value.map(|value| format!("\t{value}")).unwrap_or_default();
-        self.lines.line(&format!("{kind}\t{key}{value}"))
+        self.lines.line(&self.output.fields([kind, &key].into_iter().chain(value.as_deref())))
     }
 
     fn event(&mut self, kind: &str, key: Option<&str>, value: Option<&str>) -> Result {

@@ -1,11 +1,13 @@
 //! Writes a file of keys and values, record by record.
 //!
-//! Invariant: what is written is what [`Records`](super::Records) reads back, or an error.
+//! Invariant: what is written is what [`Records`](super::Records) reads back, or an error; a terminal
+//! alone is shown escapes in place of control characters.
 
 use std::io::Write;
 
 use super::{Format, FormatArgs, delimited, jsonl};
 use crate::encoding::{Encoding, show_key};
+use crate::output::{printable_json, printable_lines};
 
 /// Writes records to an output.
 #[derive(Debug)]
@@ -13,6 +15,7 @@ pub struct RecordWriter<W> {
     output: W,
     format: FormatArgs,
     line: Vec<u8>,
+    is_terminal: bool,
 }
 
 /// Why a record was not written.
@@ -27,7 +30,12 @@ pub enum WriteError {
 impl<W: Write> RecordWriter<W> {
     /// Writes to `output`.
     pub fn new(output: W, format: FormatArgs) -> Self {
-        Self { output, format, line: Vec::new() }
+        Self { output, format, line: Vec::new(), is_terminal: false }
+    }
+
+    /// Says whether the output is a terminal, which keys and values must not steer.
+    pub fn on_terminal(self, is_terminal: bool) -> Self {
+        Self { is_terminal, ..self }
     }
 
     /// Names the columns, if the format has columns and a header was asked for.
@@ -67,6 +75,13 @@ impl<W: Write> RecordWriter<W> {
                     delimited::write(&mut self.line, delimiter, key.as_bytes(), value.as_bytes());
                 }
             }
+        }
+        if self.is_terminal {
+            let shown = match self.format.format.delimiter() {
+                Some(_) => printable_lines,
+                None => printable_json,
+            };
+            self.line = shown(&String::from_utf8_lossy(&self.line)).into_bytes();
         }
         self.output.write_all(&self.line).map_err(WriteError::Io)?;
         Ok(self.line.len() as u64)

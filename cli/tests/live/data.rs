@@ -67,12 +67,12 @@ fn keys_expire() {
 #[test]
 fn several_keys_are_written_as_one() {
     let service = Service::start();
-    assert_eq!(service.run(&["put", "from", "70", "to", "-30"]).ok(), "ok\n");
+    assert_eq!(service.run(&["put", "from", "70", "to", "-30"]).ok(), "ok, 2 keys\n");
     assert_eq!(service.run(&["get", "to"]).ok(), "-30\n");
     let refused = service.run(&["put", "new", "1", "to", "2", "--if-absent"]).fails(1);
     assert!(refused.contains("\"to\""), "{refused}");
     service.run(&["get", "new"]).fails(3);
-    service.run(&["put", "a", "1", "b"]).fails(2);
+    assert!(service.run(&["put", "a", "two", "words"]).fails(2).contains("quotes"));
 }
 
 #[test]

@@ -7,4 +7,5 @@ mod import_export;
 mod mistakes;
 mod processes;
 mod service;
+mod terminal;
 mod tls;
