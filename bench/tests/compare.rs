@@ -70,6 +70,25 @@ fn windows_that_write_begin_anew() {
     assert!(found["limit"]["ours_share"].as_f64() > Some(0.0), "{found}");
 }
 
+#[test]
+fn what_a_round_wrote_beyond_the_disk_budget_is_told_and_parts_the_stores_in_the_next() {
+    let run = |flags: &str| {
+        let cell = "--workload insert --seconds 0.2 --rounds 2 --stores a=vmemkv,b=vmemkv";
+        let (_, said) = compare(&format!("{cell}{flags}"));
+        let step = |line: &str| {
+            [("of 2: ", '('), ("verifying", ')'), ("more than --disk-bytes", '!')]
+                .into_iter()
+                .find_map(|(words, sign)| line.contains(words).then_some(sign))
+        };
+        (said.lines().filter_map(step).collect::<String>(), said)
+    };
+    // A store's window is a pair of brackets; those in turns are open together.
+    for (flags, expected) in [("", "(())(())"), (" --disk-bytes 1", "(())!()()")] {
+        let (steps, said) = run(flags);
+        assert_eq!(steps, expected, "{said}");
+    }
+}
+
 #[cfg(not(rivals))]
 #[test]
 fn without_rivals_there_is_no_ratio_and_the_feature_is_named() {

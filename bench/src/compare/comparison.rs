@@ -17,7 +17,7 @@ use crate::workload::{After, Cell, Touch, Workload, name};
 use crate::{system, turns};
 
 use super::contestant::Contestant;
-use super::disk_budget::{DiskBudget, DiskWarning};
+use super::disk_budget::{BUDGET_BYTES, DiskBudget, DiskWarning};
 use super::heats::{Entry, Room, heats};
 use super::limit::Physical;
 use super::pace::Pace;
@@ -39,6 +39,8 @@ pub(crate) struct Comparison<'a> {
     pub(crate) seconds: Option<f64>,
     /// Of each measured process.
     pub(crate) limit: Option<Limit>,
+    /// What all data may take.
+    pub(crate) disk_bytes: u64,
     /// Of all data.
     pub(crate) dir: &'a Path,
 }
@@ -77,6 +79,9 @@ impl Comparison<'_> {
         if let Some(limit) = &self.limit {
             command += &format!(" --memory-limit {}", limit.memory_bytes);
         }
+        if self.disk_bytes != BUDGET_BYTES {
+            command += &format!(" --disk-bytes {}", self.disk_bytes);
+        }
         command
     }
 
@@ -98,7 +103,7 @@ impl Comparison<'_> {
             }
         }
         let mut budget = self.disk_budget(&subjects)?;
-        let mut warning = DiskWarning::default();
+        let mut warning = DiskWarning::beyond(self.disk_bytes);
         let mut tell_of = |bytes| {
             if let Some(words) = warning.of(bytes) {
                 eprintln!("vmemkv-bench: {words}");
@@ -151,6 +156,7 @@ impl Comparison<'_> {
             None => 0,
         };
         Ok(DiskBudget {
+            budget_bytes: self.disk_bytes,
             corpora_bytes: corpora.values().sum(),
             swap_bytes,
             job_bytes,
@@ -238,7 +244,8 @@ mod tests {
             (number, Subject::new(cell, store, dir, &scratch, number).expect("a subject"))
         });
         let limit = Some(Limit { memory_bytes: 1 << 30, swap_bytes: SWAP_BYTES, dir: dir.into() });
-        let comparison = Comparison { cell, after, rounds: 1, seconds: None, limit, dir };
+        let (seconds, disk_bytes) = (None, BUDGET_BYTES);
+        let comparison = Comparison { cell, after, rounds: 1, seconds, limit, disk_bytes, dir };
         comparison.disk_budget(&subjects.collect()).expect("a budget")
     }
 

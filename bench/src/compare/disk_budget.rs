@@ -1,14 +1,16 @@
 //! What a comparison may keep on the disk. Pure.
 //!
-//! Invariant: corpora, swap file, copies and a job's room stay within [`BUDGET_BYTES`], unless the least that a cell needs is more,
+//! Invariant: corpora, swap file, copies and a job's room stay within the budget, unless the least that a cell needs is more,
 //! or a window leaves more than those before it. A [`DiskWarning`] tells of both. What a window frees before it closes is not seen.
 
-/// For all data of a comparison.
-const BUDGET_BYTES: u64 = 40 << 30;
+/// For all data of a comparison, unless `--disk-bytes` says otherwise.
+pub(crate) const BUDGET_BYTES: u64 = 40 << 30;
 
 /// What takes space.
 #[derive(Clone, Debug)]
 pub(super) struct DiskBudget {
+    /// What all of it may take.
+    pub(super) budget_bytes: u64,
     /// Of all corpora, each counted once.
     pub(super) corpora_bytes: u64,
     /// Of the swap file that is made for the windows.
@@ -24,7 +26,7 @@ pub(super) struct DiskBudget {
 impl DiskBudget {
     /// What is left for copies.
     pub(super) fn room_bytes(&self) -> u64 {
-        BUDGET_BYTES.saturating_sub(self.fixed_bytes())
+        self.budget_bytes.saturating_sub(self.fixed_bytes())
     }
 
     /// Whether all copies may stay from one window to the next.
@@ -50,22 +52,26 @@ impl DiskBudget {
 }
 
 /// What the user is told of a cell that passes the budget.
-#[derive(Default)]
 pub(super) struct DiskWarning {
-    told_bytes: u64,
+    silent_up_to_bytes: u64,
 }
 
 impl DiskWarning {
+    /// Of a cell of which nothing was told yet.
+    pub(super) fn beyond(budget_bytes: u64) -> Self {
+        Self { silent_up_to_bytes: budget_bytes }
+    }
+
     /// The words for a cell that takes `bytes`; none within the budget, or within a GiB of what was told.
     pub(super) fn of(&mut self, bytes: u64) -> Option<String> {
         const GIB: u64 = 1 << 30;
-        if bytes <= BUDGET_BYTES.max(self.told_bytes.saturating_add(GIB)) {
+        if bytes <= self.silent_up_to_bytes {
             return None;
         }
-        self.told_bytes = bytes;
+        self.silent_up_to_bytes = bytes.saturating_add(GIB);
         Some(format!(
-            "this cell takes {:.1} GiB of disk; fewer --stores or --records, or a smaller --swap-bytes, \
-             take less",
+            "this cell takes {:.1} GiB of disk, more than --disk-bytes; fewer --stores or --records, \
+             or a smaller --swap-bytes, take less",
             bytes as f64 / GIB as f64
         ))
     }
@@ -77,6 +83,7 @@ mod tests {
 
     fn budget(corpora_gib: u64, swap_gib: u64, copies_gib: &[u64]) -> DiskBudget {
         DiskBudget {
+            budget_bytes: BUDGET_BYTES,
             corpora_bytes: corpora_gib << 30,
             swap_bytes: swap_gib << 30,
             job_bytes: 0,
@@ -111,7 +118,7 @@ mod tests {
 
     #[test]
     fn the_user_is_told_when_the_budget_is_passed_and_again_a_gib_further() {
-        let mut warning = DiskWarning::default();
+        let mut warning = DiskWarning::beyond(BUDGET_BYTES);
         assert_eq!(warning.of(BUDGET_BYTES), None);
         assert!(warning.of(BUDGET_BYTES + 1).is_some());
         assert_eq!(warning.of(41 << 30), None);

@@ -21,6 +21,7 @@ use result::CompareResult;
 
 pub(crate) use comparison::{Compared, Comparison};
 pub(crate) use contestant::{Contestant, NamedChoice};
+pub(crate) use disk_budget::BUDGET_BYTES;
 pub(crate) use limit::{Physical, Shares};
 pub(crate) use ratio::Ratio;
 
@@ -41,13 +42,16 @@ pub(crate) struct CompareArguments {
     /// How often each store is measured
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(2..=100))]
     rounds: u32,
+    /// Disk for all data of a cell: fewer stores take turns where their copies would pass it
+    #[arg(long, value_name = "BYTES", default_value_t = BUDGET_BYTES)]
+    disk_bytes: u64,
     #[command(flatten)]
     cell: CellArguments,
 }
 
 /// Runs the subcommand.
 pub(crate) fn run(arguments: &CompareArguments) -> Result<bool> {
-    let CompareArguments { stores, rounds, cell } = arguments;
+    let CompareArguments { stores, rounds, disk_bytes, cell } = arguments;
     let contestants = Contestant::all(stores)?;
     let dir = corpus::open_directory(&cell.place.dir)?;
     let comparison = Comparison {
@@ -56,6 +60,7 @@ pub(crate) fn run(arguments: &CompareArguments) -> Result<bool> {
         rounds: *rounds,
         seconds: cell.seconds,
         limit: cell.limit(&dir),
+        disk_bytes: *disk_bytes,
         dir: &dir,
     };
     let compared = comparison.run(contestants)?;

@@ -16,7 +16,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::args::{Place, seconds};
-use crate::compare::{Compared, Comparison, Contestant, NamedChoice};
+use crate::compare::{BUDGET_BYTES, Compared, Comparison, Contestant, NamedChoice};
 use crate::corpus::{self, Corpus};
 use crate::output::{self, Report};
 use crate::results::{
@@ -105,6 +105,9 @@ pub(crate) struct MatrixArguments {
     /// Swap file for them on a machine without swap; 0 = no swap at all
     #[arg(long, value_name = "BYTES", default_value_t = SWAP_FILE_BYTES)]
     swap_bytes: u64,
+    /// Disk for all data of a cell: fewer stores take turns where their copies would pass it
+    #[arg(long, value_name = "BYTES", default_value_t = BUDGET_BYTES)]
+    disk_bytes: u64,
     #[command(flatten)]
     place: Place,
 }
@@ -332,6 +335,7 @@ impl Run<'_> {
             rounds: arguments.rounds(),
             seconds: Some(cell.seconds),
             limit: arguments.limit(cell, dir),
+            disk_bytes: arguments.disk_bytes,
             dir,
         };
         let command = comparison.command(&self.contestants);
