@@ -71,12 +71,19 @@ impl Filter {
     }
 
     /// Adds a key's hash.
-    pub(crate) fn add(&mut self, hash: u64) {
+    fn add(&mut self, hash: u64) {
         self.added += 1;
         let at = self.line(hash);
         for (word, bit) in self.lines[at].0.iter_mut().zip(Self::bits(hash)) {
             *word |= bit;
         }
+    }
+
+    /// Adds the hashes of some dozen keys. Their lines are fetched together: beside other work few are in the
+    /// processor's cache, and each would be waited for in turn.
+    pub(crate) fn add_all(&mut self, hashes: &[u64]) {
+        hashes.iter().for_each(|&hash| self.expect(hash));
+        hashes.iter().for_each(|&hash| self.add(hash));
     }
 
     /// Somebody asks for this hash soon: the processor may fetch its line.

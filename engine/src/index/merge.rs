@@ -59,7 +59,7 @@ impl Newer for AppendCursor<'_> {
     }
 }
 
-/// Steps of a merge between two calls of `between`.
+/// Steps of a merge between two calls of `between`, about: entries, or blocks that are shared.
 const STEPS: usize = 256;
 
 /// The sorted region that stands for both, within `range`. `between` is called every so often, and
@@ -168,52 +168,75 @@ fn merge_into<N: Newer>(
     if !any_tombstones {
         builder.expect_live_blocks();
     }
-    let mut old = sorted.cursor();
-    old.seek_at_or_after(&range.start);
-    for step in 0.. {
-        if step % STEPS == STEPS - 1 {
+    let may_share =
+        |block: &Block| !(any_tombstones && block.loses_tombstones(tombstones == Tombstones::Drop));
+    let end = (!range.end.is_empty()).then_some(range.end.as_slice());
+    // What is left of the old region: these blocks, the first one's entries from `from` on.
+    let (first, mut from) = sorted.lower_bound(&range.start);
+    let mut blocks = &sorted.blocks()[first..];
+    let mut steps = 0;
+    loop {
+        if steps >= STEPS {
             between();
+            steps = 0;
         }
-        let new_key = newer.as_ref().and_then(Newer::key);
-        if let Some(block) = old.whole_block() {
-            let last = block.count() - 1;
-            let unchanged = new_key.is_none_or(|key| block.compare(last, key).is_lt())
-                && (range.end.is_empty() || block.compare(last, &range.end).is_lt())
-                && !(any_tombstones && block.loses_tombstones(tombstones == Tombstones::Drop));
-            if unchanged && builder.push_block(block) {
-                old.skip_block();
-                continue;
-            }
-        }
-        let (key, take_new, take_old) = match (new_key, old.key()) {
-            (None, None) => break,
-            (Some(key), None) => (key, true, false),
-            (None, Some(key)) => (key, false, true),
-            (Some(a), Some(b)) => (a.min(b), a <= b, b <= a),
-        };
-        if !range.is_before_end(key) {
-            break;
-        }
-        let entry = match &newer {
-            Some(newer) if take_new => newer.entry(),
-            _ => old.cell().map(|cell| cell.load()),
-        };
-        if let Some(entry) = entry {
-            // An old entry's bit stays set when a newer one comes over it.
-            let changed = take_new && N::CHANGED || take_old && old.is_changed();
-            let kept = tombstones == Tombstones::KeepUnsaved && changed && take_old;
-            if kept || !entry.is_tombstone() {
-                match take_old {
-                    true => builder.push_known(key, entry, changed),
-                    false => builder.push(key, entry, changed),
+        steps += 1;
+        let new_key = newer.as_ref().and_then(Newer::key).filter(|key| range.is_before_end(key));
+        debug_assert!(new_key.is_none_or(|key| range.contains(key)), "a key before the range");
+        let mut replaced = None;
+        if let [block, rest @ ..] = blocks {
+            // First what comes before the next newer key, or else the range's end: one search, and
+            // no comparison for each entry.
+            let found = new_key.or(end).map_or(Err(block.count()), |key| block.search(key));
+            let (Ok(to) | Err(to)) = found;
+            let is_whole = from == 0 && to == block.count();
+            if !(is_whole && may_share(block) && builder.push_block(block)) {
+                // Where one block is copied, the next mostly is too.
+                if from == 0
+                    && let Some(next) = rest.first().filter(|_| to > 0)
+                {
+                    next.prefetch();
+                }
+                for index in from..to {
+                    keep(builder, block, index, block.entry(index), false, tombstones);
+                    steps += 1;
                 }
             }
+            if to == block.count() {
+                (blocks, from) = (rest, 0);
+                continue;
+            }
+            replaced = found.ok().map(|index| (block, index));
+            from = to + usize::from(found.is_ok());
         }
-        if take_new && let Some(newer) = &mut newer {
+        let Some(key) = new_key else { break };
+        match (newer.as_ref().and_then(Newer::entry), replaced) {
+            (Some(entry), Some((block, index))) => {
+                keep(builder, block, index, entry, N::CHANGED, tombstones);
+            }
+            (Some(entry), None) if !entry.is_tombstone() => builder.push(key, entry, N::CHANGED),
+            // No file has a key alive of which the old region knows nothing.
+            _ => {}
+        }
+        if let Some(newer) = &mut newer {
             newer.next();
         }
-        if take_old {
-            old.next();
-        }
+    }
+}
+
+/// Adds `entry` under a key of the old region, unless it is a tombstone that may go.
+#[inline]
+fn keep(
+    builder: &mut SortedBuilder,
+    block: &Block,
+    index: usize,
+    entry: Entry,
+    changed: bool,
+    tombstones: Tombstones,
+) {
+    // An old entry's bit stays set when a newer one comes over it.
+    let changed = changed || block.is_changed(index);
+    if !entry.is_tombstone() || changed && tombstones == Tombstones::KeepUnsaved {
+        builder.push_known(block, index, entry, changed);
     }
 }

@@ -1,11 +1,12 @@
 //! Merges against a map, over and over, with nasty keys and cut ranges.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use super::append_region::AppendRegion;
 use super::entry::Entry;
 use super::merge::{Tombstones, merge};
-use super::sorted_region::{BLOCK_ENTRIES, SortedRegion};
+use super::sorted_region::{BLOCK_ENTRIES, SortedBuilder, SortedRegion};
 use super::test_keys::{Random, nasty_keys, short_key};
 use crate::types::KeyRange;
 
@@ -159,4 +160,91 @@ fn a_small_merge_shares_what_it_does_not_touch() {
         assert!(average >= BLOCK_ENTRIES / 3 || region.len() < 64, "{average} entries a block");
     }
     assert_eq!(region.len(), 10);
+}
+
+/// An entry, and whether it is in no index file yet.
+type Filed = BTreeMap<Vec<u8>, (Entry, bool)>;
+
+/// What a merge of these is to give: entry by entry, as the module's text says it.
+fn merged_by_rule(old: &Filed, newer: &Model, range: &KeyRange, tombstones: Tombstones) -> Filed {
+    let mut all = old.clone();
+    all.extend(newer.iter().map(|(key, entry)| (key.clone(), (*entry, true))));
+    all.retain(|key, (entry, changed)| {
+        let waits = tombstones == Tombstones::KeepUnsaved && *changed && old.contains_key(key);
+        range.contains(key) && (!entry.is_tombstone() || waits)
+    });
+    all
+}
+
+#[test]
+fn changed_bits_and_waiting_tombstones_pass_through_any_merge() {
+    let keys = nasty_keys();
+    for seed in 1..=200 {
+        let mut random = Random(seed);
+        // From blocks that stay whole to ones of which each entry is replaced.
+        let rarity = [1, 3, 40, 500][random.below(4)];
+        let (mut old, mut newer) = (Filed::new(), Model::new());
+        for key in &keys {
+            if random.below(4) > 0 {
+                let is_plain = random.below(rarity) > 0;
+                let entry = if is_plain { Entry::value(7) } else { random_entry(&mut random) };
+                old.insert(key.clone(), (entry, random.below(2) == 0));
+            }
+            if random.below(rarity) == 0 {
+                newer.insert(key.clone(), random_entry(&mut random));
+            }
+        }
+        // With room in the filter it goes on, without it is made anew.
+        let mut builder = SortedBuilder::new(old.len() / (1 + random.below(2)), seed % 5 > 0);
+        old.iter().for_each(|(key, (entry, changed))| builder.push(key, *entry, *changed));
+        let sorted = builder.finish();
+        let frozen = AppendRegion::new(keys.len());
+        assert!(frozen.try_reserve(newer.len()));
+        newer.iter().for_each(|(key, entry)| frozen.insert(key, *entry));
+        let (a, b) = (&keys[random.below(keys.len())], &keys[random.below(keys.len())]);
+        let cut = KeyRange::new(a.min(b).clone(), a.max(b).clone());
+        for range in [KeyRange::all(), cut] {
+            for tombstones in [Tombstones::KeepUnsaved, Tombstones::Drop] {
+                let merged =
+                    merge(Some(&frozen), &sorted, &range, seed % 7 > 0, tombstones, &|| ());
+                let expected = merged_by_rule(&old, &newer, &range, tombstones);
+                let mut cursor = merged.cursor();
+                cursor.seek_first();
+                for (key, (entry, changed)) in &expected {
+                    assert!(cursor.key() == Some(key), "seed {seed}: a key is lost, or left over");
+                    assert_eq!(cursor.is_changed(), *changed, "seed {seed}");
+                    // By way of the filter and the marks.
+                    assert_eq!(
+                        merged.find(key).map(|cell| cell.load()),
+                        Some(*entry),
+                        "seed {seed}"
+                    );
+                    cursor.next();
+                }
+                let dead = expected.values().filter(|(entry, _)| entry.is_tombstone()).count();
+                assert_eq!(
+                    (merged.len(), merged.tombstones()),
+                    (expected.len(), dead),
+                    "seed {seed}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_merge_lets_others_in_every_few_hundred_entries() {
+    let mut builder = SortedBuilder::new(10_000, true);
+    (0..10_000).for_each(|n| builder.push(format!("{n:05}").as_bytes(), Entry::value(n), false));
+    let old = builder.finish();
+    // One for each block: all old entries are copied, in few runs.
+    let frozen = AppendRegion::new(200);
+    assert!(frozen.try_reserve(200));
+    for n in 0..200 {
+        frozen.insert(format!("{:05}/", 50 * n + 25).as_bytes(), Entry::value(n));
+    }
+    let calls = Cell::new(0);
+    let between = || calls.set(calls.get() + 1);
+    merge(Some(&frozen), &old, &KeyRange::all(), true, Tombstones::Drop, &between);
+    assert!((30..60).contains(&calls.get()), "{calls:?}");
 }

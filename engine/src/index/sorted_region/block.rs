@@ -44,7 +44,7 @@ unsafe impl Sync for Block {}
 #[repr(C)]
 struct Head {
     /// A byte of each key's hash.
-    marks: [[u8; 8]; BLOCK_ENTRIES / 8],
+    marks: [u8; BLOCK_ENTRIES],
     owners: AtomicUsize,
     /// A bit for each entry: it is in no index file yet.
     changed: AtomicU64,
@@ -69,7 +69,7 @@ fn piece_bytes(count: usize, key_bytes: usize) -> usize {
 
 /// The byte of a hash that marks its key.
 #[inline]
-fn mark_of(hash: u64) -> u8 {
+pub(super) fn mark_of(hash: u64) -> u8 {
     (hash >> 24) as u8
 }
 
@@ -87,23 +87,36 @@ impl Block {
         changed: u64,
     ) -> Option<Self> {
         let count = entries.len();
-        if count == 0 || count > BLOCK_ENTRIES || prefix_len > u16::MAX as usize {
-            return None;
-        }
         let (ends, rest) = keys.split_at_checked(2 * count)?;
         let (prefix, suffixes) = rest.split_at_checked(prefix_len)?;
-        let mut marks = [[0; 8]; BLOCK_ENTRIES / 8];
+        let mut marks = [0; BLOCK_ENTRIES];
         let (mut end, mut key) = (0, prefix.to_vec());
         for (index, at) in ends.as_chunks::<2>().0.iter().enumerate() {
             let next = usize::from(u16::from_le_bytes(*at));
             key.truncate(prefix_len);
             key.extend_from_slice(suffixes.get(end..next)?);
-            marks[index / 8][index % 8] = mark_of(key_hash(&key));
+            *marks.get_mut(index)? = mark_of(key_hash(&key));
             end = next;
         }
         if end != suffixes.len() {
             return None;
         }
+        Self::from_marked_parts(prefix_len, keys, marks, entries, changed)
+    }
+
+    /// The same for keys that are known to be laid out well, with the [mark](mark_of) of each.
+    pub(super) fn from_marked_parts(
+        prefix_len: usize,
+        keys: &[u8],
+        marks: [u8; BLOCK_ENTRIES],
+        entries: impl ExactSizeIterator<Item = Entry>,
+        changed: u64,
+    ) -> Option<Self> {
+        let count = entries.len();
+        if count == 0 || count > BLOCK_ENTRIES || prefix_len > u16::MAX as usize {
+            return None;
+        }
+        let ends = keys.get(..2 * count)?;
         let tags = [const { AtomicU8::new(0) }; BLOCK_ENTRIES];
         let mut payloads = [0; BLOCK_ENTRIES];
         for ((entry, tag), payload) in entries.zip(&tags).zip(&mut payloads) {
@@ -167,7 +180,7 @@ impl Block {
 
     /// Has the processor fetch all of it.
     #[inline]
-    pub(super) fn prefetch(&self) {
+    pub(crate) fn prefetch(&self) {
         prefetch(self.0.as_ptr(), PREFETCHED);
     }
 
@@ -235,6 +248,12 @@ impl Block {
         None
     }
 
+    /// The mark of the key at `index`.
+    #[inline]
+    pub(super) fn mark(&self, index: usize) -> u8 {
+        self.head().marks[index]
+    }
+
     /// The entries with this mark, a bit for each; bits beyond the count mean nothing. Without
     /// branches, since where a mark is cannot be foreseen.
     #[inline]
@@ -243,7 +262,7 @@ impl Block {
         /// Moves bits 0, 8, 16, .. 56 to bits 56, 57, .. 63.
         const GATHER: u64 = 0x0102_0408_1020_4080;
         let mark = u64::from_le_bytes([mark; 8]);
-        self.head().marks.iter().rev().fold(0, |all, marks| {
+        self.head().marks.as_chunks().0.iter().rev().fold(0, |all, marks| {
             let differ = u64::from_le_bytes(*marks) ^ mark;
             // The top bit of each byte that is zero, and of no other.
             let equal = !(((differ & LOW) + LOW) | differ | LOW);
@@ -280,6 +299,12 @@ impl Block {
     pub(crate) fn changed(&self) -> u64 {
         // Relaxed, here and below: ordered by that pass, or by the read of an entry, see the cell.
         self.head().changed.load(Ordering::Relaxed)
+    }
+
+    /// The changed bit of the entry at `index`.
+    #[inline]
+    pub(crate) fn is_changed(&self, index: usize) -> bool {
+        self.changed() >> index & 1 == 1
     }
 
     /// Clears the changed bits, and tells which were set.

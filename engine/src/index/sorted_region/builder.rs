@@ -6,74 +6,21 @@
 
 use crate::sync::primitives::atomic::AtomicUsize;
 
-use super::block::{BLOCK_ENTRIES, BLOCK_SUFFIX_BYTES, Block};
+use super::block::{BLOCK_ENTRIES, Block};
+use super::pending::{Item, Pending};
 use super::{GROUP_BLOCKS, SortedRegion};
 use crate::index::entry::Entry;
 use crate::index::filter::Filter;
-use crate::index::heads::{Heads, common_prefix};
+use crate::index::heads::Heads;
 use crate::index::key_hash;
-
-/// Entries that do not belong to a block yet.
-#[derive(Default)]
-struct Pending {
-    keys: Vec<u8>,
-    ends: Vec<usize>,
-    entries: Vec<Entry>,
-    /// Whether each is in no index file yet.
-    changed: Vec<bool>,
-}
-
-impl Pending {
-    fn len(&self) -> usize {
-        self.entries.len()
-    }
-
-    fn key(&self, index: usize) -> &[u8] {
-        let start = if index == 0 { 0 } else { self.ends[index - 1] };
-        &self.keys[start..self.ends[index]]
-    }
-
-    fn push(&mut self, key: &[u8], entry: Entry, changed: bool) {
-        self.changed.push(changed);
-        self.keys.extend_from_slice(key);
-        self.ends.push(self.keys.len());
-        self.entries.push(entry);
-    }
-
-    /// Takes the first `count` entries, or fewer if their keys are too long for a block, as a
-    /// block.
-    fn take_block(&mut self, mut count: usize) -> Option<Block> {
-        let mut common = common_prefix(self.key(0), self.key(count - 1));
-        while self.ends[count - 1] - count * common > BLOCK_SUFFIX_BYTES {
-            count /= 2;
-            common = common_prefix(self.key(0), self.key(count - 1));
-        }
-        let taken = self.ends[count - 1];
-        let mut bytes = Vec::with_capacity(2 * count + common + taken - count * common);
-        for (index, end) in self.ends[..count].iter().enumerate() {
-            let suffix_end = end - (index + 1) * common;
-            bytes.extend_from_slice(&(suffix_end as u16).to_le_bytes());
-        }
-        bytes.extend_from_slice(&self.key(0)[..common]);
-        for index in 0..count {
-            bytes.extend_from_slice(&self.key(index)[common..]);
-        }
-        let entries = self.entries.drain(..count);
-        let bits =
-            self.changed.drain(..count).rev().fold(0, |bits, bit| bits << 1 | u64::from(bit));
-        let block = Block::from_parts(common, &bytes, entries, bits);
-        self.keys.drain(..taken);
-        self.ends.drain(..count);
-        self.ends.iter_mut().for_each(|end| *end -= taken);
-        block
-    }
-}
 
 /// A sorted region in the making.
 pub(crate) struct SortedBuilder {
     blocks: Vec<Block>,
     pending: Pending,
     filter: Option<Filter>,
+    /// Hashes of one block's keys on their way into the filter.
+    hashes: Vec<u64>,
     /// The filter already has the keys of blocks that are pushed whole, and of known ones.
     filter_knows_blocks: bool,
     /// No block that is pushed whole has a tombstone.
@@ -91,6 +38,7 @@ impl SortedBuilder {
             blocks: Vec::with_capacity(expected.min(1 << 32) / BLOCK_ENTRIES + 1),
             pending: Pending::default(),
             filter,
+            hashes: Vec::new(),
             filter_knows_blocks: false,
             blocks_live: false,
             tombstones: 0,
@@ -98,12 +46,13 @@ impl SortedBuilder {
     }
 
     /// A builder whose filter, or lack of one, is given; it knows the keys of every block that will
-    /// be pushed whole.
+    /// be pushed whole, and those of [`push_known`](Self::push_known).
     pub(crate) fn with_filter(filter: Option<Filter>) -> Self {
         Self {
             blocks: Vec::new(),
             pending: Pending::default(),
             filter,
+            hashes: Vec::new(),
             filter_knows_blocks: true,
             blocks_live: false,
             tombstones: 0,
@@ -117,28 +66,24 @@ impl SortedBuilder {
 
     /// Adds an entry whose key is greater than all before. `changed`: it is in no index file yet.
     pub(crate) fn push(&mut self, key: &[u8], entry: Entry, changed: bool) {
-        if let Some(filter) = &mut self.filter {
-            filter.add(key_hash(key));
-        }
-        self.push_pending(key, entry, changed);
+        self.push_pending(&[], key, Item { entry, changed, mark: None });
     }
 
-    /// The same for a key of the region that the given filter is from: to hash all of them again
-    /// would be half of the work of a merge.
-    pub(crate) fn push_known(&mut self, key: &[u8], entry: Entry, changed: bool) {
-        if self.filter_knows_blocks {
-            self.push_pending(key, entry, changed);
-        } else {
-            self.push(key, entry, changed);
-        }
+    /// The same under the key at `index` of a block. It is hashed again only for a filter that is made anew.
+    #[inline]
+    pub(crate) fn push_known(&mut self, block: &Block, index: usize, entry: Entry, changed: bool) {
+        let mark = (!self.filter_needs_blocks()).then(|| block.mark(index));
+        let keys = block.keys();
+        self.push_pending(keys.prefix(), keys.suffix(index), Item { entry, changed, mark });
     }
 
-    fn push_pending(&mut self, key: &[u8], entry: Entry, changed: bool) {
-        debug_assert!(self.is_beyond_last(key), "keys must ascend");
+    #[inline]
+    fn push_pending(&mut self, prefix: &[u8], suffix: &[u8], item: Item) {
         if self.pending.len() == 2 * BLOCK_ENTRIES {
             self.emit(BLOCK_ENTRIES);
         }
-        self.pending.push(key, entry, changed);
+        self.pending.push(prefix, suffix, item);
+        debug_assert!(self.last_is_greatest(), "keys must ascend");
     }
 
     /// Adds a whole block whose keys are greater than all before, sharing it. Refused (false, and
@@ -148,14 +93,13 @@ impl SortedBuilder {
             return false;
         }
         self.flush();
-        if !self.filter_knows_blocks
-            && let Some(filter) = &mut self.filter
-        {
+        if self.filter_needs_blocks() {
             let mut key = Vec::new();
             for index in 0..block.count() {
                 block.read_key(index, &mut key);
-                filter.add(key_hash(&key));
+                self.hashes.push(key_hash(&key));
             }
+            self.add_hashes();
         }
         if !self.blocks_live {
             self.tombstones += block.tombstones();
@@ -206,16 +150,31 @@ impl SortedBuilder {
 
     fn emit(&mut self, count: usize) {
         // `take_block` makes parts that fit together.
-        if let Some(block) = self.pending.take_block(count) {
+        if let Some(block) = self.pending.take_block(count, |hash| self.hashes.push(hash)) {
             self.tombstones += block.tombstones();
             self.blocks.push(block);
         }
+        self.add_hashes();
     }
 
-    /// For the debug assertion on the order.
-    fn is_beyond_last(&self, key: &[u8]) -> bool {
-        match (self.pending.len().checked_sub(1), self.blocks.last()) {
-            (Some(last), _) => self.pending.key(last) < key,
+    /// Whether keys that come from blocks are to be added to a filter.
+    fn filter_needs_blocks(&self) -> bool {
+        self.filter.is_some() && !self.filter_knows_blocks
+    }
+
+    fn add_hashes(&mut self) {
+        if let Some(filter) = &mut self.filter {
+            filter.add_all(&self.hashes);
+        }
+        self.hashes.clear();
+    }
+
+    /// For the debug assertion on the order, after a key was pushed.
+    fn last_is_greatest(&self) -> bool {
+        let last = self.pending.len() - 1;
+        let key = self.pending.key(last);
+        match (last.checked_sub(1), self.blocks.last()) {
+            (Some(before), _) => self.pending.key(before) < key,
             (None, Some(block)) => block.compare(block.count() - 1, key).is_lt(),
             (None, None) => true,
         }

@@ -73,7 +73,7 @@ impl<'a> SortedCursor<'a> {
     }
 
     /// To the first entry of the next block.
-    pub(crate) fn skip_block(&mut self) {
+    fn skip_block(&mut self) {
         self.place(Some((self.block + 1, 0)));
     }
 
@@ -106,7 +106,7 @@ impl<'a> SortedCursor<'a> {
             let Slot::Inline(value, len) = block.entry(next).decode() else { break };
             let with_it = taken + keys.len_of(next) + len;
             // Whether it is in a file is asked behind the load of the entry, as in a `RangeIter`.
-            if block.changed() >> next & 1 == 1 || with_it >= bytes {
+            if block.is_changed(next) || with_it >= bytes {
                 break;
             }
             keys.change_to(next, &mut self.key);
@@ -155,7 +155,7 @@ impl<'a> SortedCursor<'a> {
     /// told of one that was just filed.
     #[inline]
     pub(crate) fn is_changed(&self) -> bool {
-        self.here.is_some_and(|(block, _)| block.changed() >> self.index & 1 == 1)
+        self.here.is_some_and(|(block, _)| block.is_changed(self.index))
     }
 
     /// Entries of this block behind the one here.

@@ -13,6 +13,7 @@ mod block;
 mod builder;
 mod cursor;
 mod keys;
+mod pending;
 mod slabs;
 
 #[cfg(test)]
@@ -152,7 +153,7 @@ impl SortedRegion {
 
     /// Block and index of the first key that is not less than `key`; the index may be the block's
     /// count.
-    fn lower_bound(&self, key: &[u8]) -> (usize, usize) {
+    pub(super) fn lower_bound(&self, key: &[u8]) -> (usize, usize) {
         match self.block_of(key) {
             Some(block) => {
                 self.blocks[block].prefetch();

@@ -79,8 +79,9 @@ impl Slabs {
 
     /// A run of so many steps; none if the system gives no memory like that.
     fn take(&mut self, steps: usize) -> Option<NonNull<u8>> {
-        let tightest = self.by_run[steps..].iter_mut().find_map(BTreeSet::pop_first);
-        let start = match tightest {
+        // Most are empty. To try to pop from each would follow the pointer to the node that it has kept.
+        let tightest = self.by_run[steps..].iter_mut().find(|starts| !starts.is_empty());
+        let start = match tightest.and_then(BTreeSet::pop_first) {
             Some(start) => start,
             None => {
                 let slab = Slab::new(self.arenas.take()?);

@@ -120,8 +120,8 @@ fn whole_blocks_are_shared() {
         builder.push(b"00", Entry::value(9000), false);
         // One entry would make too small a block.
         assert!(!builder.push_block(&old.blocks()[0]));
-        for (key, n) in &present[..64] {
-            builder.push_known(key, Entry::value(*n), false);
+        for (index, (_, n)) in present[..64].iter().enumerate() {
+            builder.push_known(&old.blocks()[0], index, Entry::value(*n), false);
         }
         assert!(old.blocks()[1..].iter().all(|block| builder.push_block(block)));
         let new = builder.finish();
