@@ -7,10 +7,9 @@ use std::fs::{File, OpenOptions};
 use std::hint::black_box;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow};
 use memmap2::{Advice, MmapMut};
 use rand::RngExt as _;
 
@@ -77,6 +76,11 @@ impl ReadProbe {
         Ok(Self { path: path.to_owned(), bytes })
     }
 
+    /// The file.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Reads a second of so many threads, each of which waits for its read.
     pub(crate) fn by_threads(&self, threads: usize) -> Result<f64> {
         let Self { path, bytes } = self;
@@ -95,26 +99,6 @@ impl ReadProbe {
                 Ok(file.read_exact_at(&mut buffer[start..start + bytes], offset as u64)?)
             })
         })
-    }
-
-    /// Reads a second of the program fio, which keeps so many under way.
-    pub(crate) fn by_fio(&self, depth: usize) -> Result<f64> {
-        eprintln!("measuring the disk: fio with {depth} reads under way");
-        let output = Command::new("fio")
-            .args(["--name=probe", "--rw=randread", "--direct=1", "--ioengine=libaio"])
-            .args(["--time_based", "--runtime=2", "--readonly", "--output-format=json"])
-            .args([format!("--bs={}", self.bytes), format!("--iodepth={depth}")])
-            // Not the whole path: to fio a colon in it parts two names.
-            .arg("--filename")
-            .arg(self.path.file_name().context("a file without a name")?)
-            .current_dir(self.path.parent().context("a file without a directory")?)
-            .stderr(Stdio::inherit())
-            .output()
-            .context("start fio (Debian: apt-get install fio)")?;
-        ensure!(output.status.success(), "fio failed ({})", output.status);
-        let found: serde_json::Value =
-            serde_json::from_slice(&output.stdout).context("read the result of fio")?;
-        found["jobs"][0]["read"]["iops"].as_f64().context("the result of fio has no reads")
     }
 }
 

@@ -138,6 +138,15 @@ impl<'a> Subject<'a> {
         self.cell.changes_data() || self.after.is_some() || self.shares_corpus
     }
 
+    /// The directory that its windows work in.
+    pub(crate) fn place(&self) -> PathBuf {
+        if self.needs_copy() || self.cell.loaded_records() == 0 {
+            self.scratch.path(&self.name)
+        } else {
+            self.corpus.data(self.dir)
+        }
+    }
+
     /// Measures one window of `seconds`, in one piece.
     pub(crate) fn measure(&mut self, seconds: f64, limit: Option<&Limit>) -> Result<Checked> {
         let played = turns::play(vec![self.begin(seconds, limit)]).remove(0);
@@ -192,19 +201,15 @@ impl<'a> Subject<'a> {
         if self.cell.loaded_records() == 0 {
             return self.scratch.clear(&self.name);
         }
-        if !self.needs_copy() {
-            return Ok(self.corpus.data(self.dir));
-        }
-        let copy = self.scratch.path(&self.name);
         let is_as_it_was = self.has_copy && !self.cell.changes_data();
-        if !is_as_it_was {
+        if self.needs_copy() && !is_as_it_was {
             eprintln!("copying the corpus");
             self.scratch.copy(&self.name, &self.corpus.data(self.dir))?;
             if self.after == Some(After::Defragment) {
-                prepare(&self.corpus, self.dir, Some(&copy))?;
+                prepare(&self.corpus, self.dir, Some(&self.place()))?;
             }
             self.has_copy = true;
         }
-        Ok(copy)
+        Ok(self.place())
     }
 }

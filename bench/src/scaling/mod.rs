@@ -5,6 +5,7 @@
 
 mod cold;
 mod figure;
+mod fio;
 mod reads;
 mod rounds;
 mod writes;

@@ -68,18 +68,22 @@ impl Rounds<'_> {
         limit: Option<&Limit>,
         probe: impl Fn() -> Result<f64>,
     ) -> Result<(Vec<Windows>, f64)> {
-        self.measure_on(&Corpus::of(&cell, OURS), cell, forms, limit, probe)
+        let corpus = Corpus::of(&cell, OURS);
+        let (windows, [found]) =
+            self.measure_on(&corpus, cell, forms, limit, |_| Ok([probe()?]))?;
+        Ok((windows, found))
     }
 
-    /// The same with another corpus than the cell's usual one.
-    pub(super) fn measure_on(
+    /// The same with another corpus than the cell's usual one, and several probes. They are told the directory that the
+    /// first form has worked in.
+    pub(super) fn measure_on<const N: usize>(
         &self,
         corpus: &Corpus,
         cell: Cell,
         forms: &[Form],
         limit: Option<&Limit>,
-        probe: impl Fn() -> Result<f64>,
-    ) -> Result<(Vec<Windows>, f64)> {
+        probes: impl Fn(&Path) -> Result<[f64; N]>,
+    ) -> Result<(Vec<Windows>, [f64; N])> {
         let mut subjects = Vec::new();
         for (number, &Form { threads, batch }) in forms.iter().enumerate() {
             let cell = Cell { threads, ..cell };
@@ -92,7 +96,7 @@ impl Rounds<'_> {
             subjects.push(subject);
         }
         let mut all: Vec<_> = forms.iter().map(|_| Windows::default()).collect();
-        let mut probes = Vec::new();
+        let mut found = [const { Vec::new() }; N];
         for round in 1..=self.count {
             eprintln!("round {round} of {}", self.count);
             let players = subjects.iter_mut().map(|subject| subject.begin(cell.seconds, limit));
@@ -103,8 +107,9 @@ impl Rounds<'_> {
                 ensure!(problems.is_empty(), "{}", problems.join("; "));
                 windows.0.push(result);
             }
-            probes.push(probe()?);
+            let of_round = probes(&subjects[0].place())?;
+            found.iter_mut().zip(of_round).for_each(|(all, one)| all.push(one));
         }
-        Ok((all, median(&probes).unwrap_or(f64::NAN)))
+        Ok((all, found.map(|all| median(&all).unwrap_or(f64::NAN))))
     }
 }
