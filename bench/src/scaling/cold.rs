@@ -52,8 +52,8 @@ pub(super) fn measure(rounds: &Rounds<'_>) -> Result<Vec<Figure>> {
         figures.extend([
             Figure::new(format!("{title}: operations a second"), windows[0].ops_per_s()),
             Figure::new(format!("{title}: device reads a second"), reads),
-            Figure::new(format!("{title}: fio's on a new file"), fio),
-            Figure::new(format!("{title}: fio's on the store's files"), fio_on_values),
+            Figure::new(format!("{title}: fio's reads, a new file"), fio),
+            Figure::new(format!("{title}: fio's reads, the store's files"), fio_on_values),
         ]);
         figures.extend(match rested {
             true => [share, in_flight],

@@ -1,6 +1,6 @@
 //! [`Fio`]: random reads of pages by the program fio, past the page cache.
 //!
-//! Invariants: nothing is written; holes are not read, as the kernel answers for them without the device.
+//! Invariants: nothing is written; a file is read only up to its first hole, as the kernel answers for those without the device.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd as _;
@@ -75,7 +75,8 @@ impl Fio {
     }
 }
 
-/// Bytes of a file before its first hole, or its end.
+/// Bytes of a file before its first hole, or its end. Space that is only allocated counts as a hole unless it is in the page
+/// cache, so a store of a single segment may get too high a rate.
 fn first_hole(path: &Path) -> Result<u64> {
     let file = File::open(path).with_context(|| format!("open {}", path.display()))?;
     // SAFETY: moves the position of an open file; touches no memory.
