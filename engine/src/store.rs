@@ -393,7 +393,7 @@ impl Store {
     /// merges it any more.
     pub(crate) fn bury(&self, shard: &Shard) {
         let bundle = shard.load();
-        let mut entries = RangeIter::new(&bundle, shard.range.clone(), false);
+        let mut entries = RangeIter::new(&bundle, shard.range.bounds(), false);
         let mut gone = Values::default();
         while let Some(item) = entries.next() {
             let slot = item.entry.decode();

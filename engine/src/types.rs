@@ -73,16 +73,23 @@ impl KeyRange {
 
     /// Whether `key` lies below the upper bound.
     pub fn is_before_end(&self, key: &[u8]) -> bool {
-        self.end.is_empty() || key < self.end.as_slice()
+        self.bounds().is_before_end(key)
     }
 
     /// Whether no key can be in the range.
     pub fn is_empty(&self) -> bool {
-        !self.end.is_empty() && self.start >= self.end
+        self.bounds().is_empty()
     }
 
     /// The keys that are in both ranges. May be [empty](Self::is_empty).
     pub fn intersect(&self, other: &KeyRange) -> KeyRange {
+        let Bounds { start, end } = self.overlap(other);
+        KeyRange::new(start, end)
+    }
+
+    /// The same without a copy.
+    #[inline]
+    pub(crate) fn overlap<'a>(&'a self, other: &'a KeyRange) -> Bounds<'a> {
         // An empty bound is not compared: `memcmp` takes long over an address at which nothing is.
         let start =
             if other.start.is_empty() { &self.start } else { (&self.start).max(&other.start) };
@@ -91,7 +98,35 @@ impl KeyRange {
             (_, true) => &self.end,
             _ => (&self.end).min(&other.end),
         };
-        KeyRange { start: start.clone(), end: end.clone() }
+        Bounds { start, end }
+    }
+
+    /// The range, borrowed.
+    #[inline]
+    pub(crate) fn bounds(&self) -> Bounds<'_> {
+        Bounds { start: &self.start, end: &self.end }
+    }
+}
+
+/// A [`KeyRange`] whose keys lie elsewhere.
+#[derive(Clone, Copy)]
+pub(crate) struct Bounds<'a> {
+    pub(crate) start: &'a [u8],
+    /// Empty: unbounded.
+    pub(crate) end: &'a [u8],
+}
+
+impl Bounds<'_> {
+    /// Whether `key` lies below the upper bound.
+    #[inline]
+    pub(crate) fn is_before_end(self, key: &[u8]) -> bool {
+        self.end.is_empty() || key < self.end
+    }
+
+    /// Whether no key can be between them.
+    #[inline]
+    pub(crate) fn is_empty(self) -> bool {
+        !self.is_before_end(self.start)
     }
 }
 

@@ -20,6 +20,38 @@ use super::entry::{Entry, Tag};
 #[derive(Default)]
 pub(super) struct Sequence(AtomicU32);
 
+impl Sequence {
+    /// To read several cells as they are now; `None` while one of them is being changed.
+    #[inline]
+    pub(super) fn stamp(&self) -> Option<Stamp<'_>> {
+        // Acquire: pairs with the Release store that ends `store`, so that the entries and all
+        // that their writers did before are seen.
+        let number = self.0.load(Ordering::Acquire);
+        (number & 1 == 0).then_some(Stamp { sequence: self, number })
+    }
+}
+
+/// A moment at which no cell under a sequence lock was being changed.
+#[derive(Clone, Copy)]
+pub(super) struct Stamp<'a> {
+    sequence: &'a Sequence,
+    number: u32,
+}
+
+impl Stamp<'_> {
+    /// What a cell under that lock held then; `None` if any of them has changed since.
+    #[inline(always)]
+    pub(super) fn load(self, payload: &AtomicU64, tag: &AtomicU8) -> Option<Entry> {
+        let payload = payload.load(Ordering::Relaxed);
+        super::race_window();
+        let tag = Tag::trusted(tag.load(Ordering::Relaxed));
+        // Acquire fence: pairs with the Release fence in `store`. If either load above got a newer
+        // entry's part, the load below gets that writer's odd number or a later one.
+        fence(Ordering::Acquire);
+        (self.sequence.0.load(Ordering::Relaxed) == self.number).then_some(Entry { payload, tag })
+    }
+}
+
 /// A place in the index that holds an entry. Cheap to copy.
 #[derive(Clone, Copy)]
 pub(crate) struct CellRef<'a> {
@@ -54,20 +86,10 @@ impl<'a> CellRef<'a> {
     pub(crate) fn load(&self) -> Entry {
         let mut spins = 0u32;
         loop {
-            // Acquire: pairs with the Release store that ends `store`, so that the entry and all
-            // that its writer did before are seen.
-            let before = self.sequence.0.load(Ordering::Acquire);
-            if before & 1 == 0 {
-                let payload = self.payload.load(Ordering::Relaxed);
-                super::race_window();
-                let tag = self.tag.load(Ordering::Relaxed);
-                // Acquire fence: pairs with the Release fence in `store`. If either load above got
-                // a newer entry's part, the load below gets that writer's odd number or a later
-                // one.
-                fence(Ordering::Acquire);
-                if self.sequence.0.load(Ordering::Relaxed) == before {
-                    return Entry { payload, tag: Tag::trusted(tag) };
-                }
+            if let Some(stamp) = self.sequence.stamp()
+                && let Some(entry) = stamp.load(self.payload, self.tag)
+            {
+                return entry;
             }
             relax(&mut spins);
         }
@@ -98,7 +120,7 @@ impl<'a> CellRef<'a> {
                 now = self.sequence.0.load(Ordering::Relaxed);
             }
         }
-        // Release fence: pairs with the Acquire fence in `load`.
+        // Release fence: pairs with the Acquire fence in `Stamp::load`.
         fence(Ordering::Release);
         let was = Tag::trusted(self.tag.load(Ordering::Relaxed)).is_tombstone();
         self.payload.store(entry.payload, Ordering::Relaxed);
@@ -110,7 +132,7 @@ impl<'a> CellRef<'a> {
         {
             bits.fetch_or(bit, Ordering::Relaxed);
         }
-        // Release: pairs with the Acquire loads in `load` and in the next `store`.
+        // Release: pairs with the Acquire loads in `Sequence::stamp` and in the next `store`.
         self.sequence.0.store(now.wrapping_add(2), Ordering::Release);
         // Relaxed: a statistic, nothing is ordered by it.
         match (was, entry.is_tombstone()) {

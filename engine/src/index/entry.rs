@@ -144,6 +144,12 @@ impl Entry {
         self.tag.0 & KIND_MASK == KIND_VALUE
     }
 
+    /// Whether the value is the payload.
+    #[inline]
+    pub(crate) const fn is_inline(self) -> bool {
+        self.tag.0 & KIND_MASK == KIND_INLINE
+    }
+
     /// Whether the key is deleted.
     #[inline]
     pub(crate) const fn is_tombstone(self) -> bool {

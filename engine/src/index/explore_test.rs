@@ -10,7 +10,7 @@ use super::key_hash;
 use super::range_iter::RangeIter;
 use super::shard::Shard;
 use super::shard_table::ShardTable;
-use super::sorted_region::SortedRegion;
+use super::sorted_region::{SortedBuilder, SortedRegion};
 use crate::sync::explore::explore;
 use crate::sync::primitives::atomic::{AtomicU8, AtomicU64, AtomicUsize};
 use crate::sync::primitives::{ArcSwap, thread};
@@ -68,6 +68,27 @@ fn explore_b06_b22_b10_an_entry_is_whole() {
     });
 }
 
+/// Whenever a write comes, before a run of a scan or in it: it is in no index file, so the run does not show it.
+#[test]
+fn explore_a_run_shows_only_what_is_filed() {
+    explore("run", 1000, || {
+        let mut builder = SortedBuilder::new(KEYS.len(), false);
+        KEYS.iter().for_each(|key| builder.push(key, Entry::inline(b"filed").unwrap(), false));
+        let region = Arc::new(builder.finish());
+        let written = Arc::clone(&region);
+        let writer = thread::spawn(move || {
+            let mut cursor = written.cursor();
+            cursor.seek_at_or_after(KEYS[2]);
+            cursor.cell().unwrap().store(Entry::inline(b"unsynced").unwrap());
+        });
+        let mut cursor = region.cursor();
+        cursor.seek_first();
+        let mut check = |_: &[u8], value: &[u8]| assert_eq!(value, b"filed");
+        cursor.show_inline(KEYS.len() - 1, usize::MAX, false, &mut check);
+        writer.join().unwrap();
+    });
+}
+
 /// A store in small: the table, the stripes.
 struct Small {
     table: ArcSwap<ShardTable>,
@@ -110,7 +131,7 @@ impl Small {
         let mut last: Vec<u8> = Vec::new();
         for shard in table.shards() {
             let bundle = shard.load();
-            let mut entries = RangeIter::new(&bundle, shard.range.clone(), false);
+            let mut entries = RangeIter::new(&bundle, shard.range.bounds(), false);
             while let Some(item) = entries.next() {
                 assert!(last.as_slice() < item.key, "order");
                 last = item.key.to_vec();

@@ -109,7 +109,7 @@ impl Store {
         let mut all = BTreeMap::new();
         for shard in self.table.load().shards() {
             let bundle = shard.load();
-            let mut iter = RangeIter::new(&bundle, shard.range.clone(), false);
+            let mut iter = RangeIter::new(&bundle, shard.range.bounds(), false);
             while let Some(item) = iter.next() {
                 if !item.entry.is_tombstone() {
                     assert!(all.insert(item.key.to_vec(), item.entry).is_none());

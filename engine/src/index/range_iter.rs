@@ -14,7 +14,7 @@ use super::append_region::{AppendCursor, AppendRegion};
 use super::bundle::{Bundle, Place};
 use super::entry::Entry;
 use super::sorted_region::{SortedCursor, SortedRegion};
-use crate::types::KeyRange;
+use crate::types::Bounds;
 
 /// Regions by age, newest first.
 const PLACES: [Place; 3] = [Place::Active, Place::Frozen, Place::Sorted];
@@ -46,7 +46,7 @@ pub(crate) struct RangeIter<'a> {
     given: u8,
     /// So many entries of the sorted region come next, whatever is in the others.
     run: usize,
-    range: KeyRange,
+    range: Bounds<'a>,
     reverse: bool,
     done: bool,
 }
@@ -55,8 +55,8 @@ pub(crate) struct RangeIter<'a> {
 macro_rules! seek {
     ($cursor:expr, $range:expr, $reverse:expr) => {
         match ($reverse, $range.end.is_empty()) {
-            (false, _) => $cursor.seek_at_or_after(&$range.start),
-            (true, false) => $cursor.seek_before(&$range.end),
+            (false, _) => $cursor.seek_at_or_after($range.start),
+            (true, false) => $cursor.seek_before($range.end),
             (true, true) => $cursor.seek_last(),
         }
     };
@@ -72,7 +72,7 @@ macro_rules! step {
 impl<'a> RangeIter<'a> {
     /// Over the entries of `bundle` in `range`, from its end down with `reverse`. The caller cuts
     /// `range` to the shard's own: a bundle may hold more.
-    pub(crate) fn new(bundle: &'a Bundle, range: KeyRange, reverse: bool) -> Self {
+    pub(crate) fn new(bundle: &'a Bundle, range: Bounds<'a>, reverse: bool) -> Self {
         Self::over(Some(&bundle.active), bundle.frozen.as_deref(), &bundle.sorted, range, reverse)
     }
 
@@ -81,7 +81,7 @@ impl<'a> RangeIter<'a> {
         active: Option<&'a AppendRegion>,
         frozen: Option<&'a AppendRegion>,
         sorted: &'a SortedRegion,
-        range: KeyRange,
+        range: Bounds<'a>,
         reverse: bool,
     ) -> Self {
         let mut newer = [active, frozen]
@@ -116,8 +116,8 @@ impl<'a> RangeIter<'a> {
         Some(RangeItem { key, entry, is_filed, ahead, place: Place::Sorted })
     }
 
-    /// Shows entries that come next, without a stop between them, as long as they are in an index file with their
-    /// values in the index. At most `most`, which take less than `bytes`; returns how many, and what they took.
+    /// Shows some of the entries that come next, in one go: only such as are in an index file with their values in the
+    /// index. At most `most`, which take less than `bytes`; returns how many, and what they took.
     #[inline]
     pub(crate) fn show_inline(
         &mut self,
@@ -129,6 +129,20 @@ impl<'a> RangeIter<'a> {
         let shown = self.sorted.show_inline(most, bytes, self.reverse, show);
         self.run -= shown.0;
         shown
+    }
+
+    /// The key of the entry that [`next`](Self::next) has just given; as a rule with room for a byte more.
+    #[inline]
+    pub(crate) fn into_key(self) -> Vec<u8> {
+        if self.given >> SORTED & 1 == 1 {
+            return self.sorted.into_key();
+        }
+        let item =
+            (0..SORTED).find(|at| self.given >> at & 1 == 1).and_then(|at| self.newer_item(at));
+        let key = item.map_or(&[][..], |item| item.key);
+        let mut owned = Vec::with_capacity(key.len() + 1);
+        owned.extend_from_slice(key);
+        owned
     }
 
     /// What is here in a region before the sorted one.
@@ -169,11 +183,7 @@ impl<'a> RangeIter<'a> {
             }
         }
         let inside = best.filter(|(_, key)| {
-            if self.reverse {
-                *key >= self.range.start.as_slice()
-            } else {
-                self.range.is_before_end(key)
-            }
+            if self.reverse { *key >= self.range.start } else { self.range.is_before_end(key) }
         });
         let at = inside.map(|(at, _)| at);
         self.done = at.is_none();
@@ -190,9 +200,9 @@ impl<'a> RangeIter<'a> {
         let newer = newer.filter_map(AppendCursor::key);
         if self.reverse {
             let run = newer.map(|key| sorted.count_down_to(key, false)).min();
-            run.unwrap_or(usize::MAX).min(sorted.count_down_to(&self.range.start, true))
+            run.unwrap_or(usize::MAX).min(sorted.count_down_to(self.range.start, true))
         } else {
-            let end = Some(self.range.end.as_slice()).filter(|end| !end.is_empty());
+            let end = Some(self.range.end).filter(|end| !end.is_empty());
             let run = newer.chain(end).map(|key| sorted.count_up_to(key)).min();
             run.unwrap_or_else(|| sorted.count_behind())
         }

@@ -33,12 +33,15 @@ fn collect(
     reverse: bool,
     most: usize,
 ) -> Vec<(Vec<u8>, (Entry, Place))> {
-    let mut iter = RangeIter::new(bundle, range.clone(), reverse);
+    let mut iter = RangeIter::new(bundle, range.bounds(), reverse);
     let mut all = Vec::new();
     while all.len() < most
         && let Some(item) = iter.next()
     {
         all.push((item.key.to_vec(), (item.entry, item.place)));
+    }
+    if let Some((last, _)) = all.get(most - 1) {
+        assert_eq!(iter.into_key(), *last);
     }
     all
 }
@@ -108,7 +111,8 @@ fn inserts_meanwhile_neither_hide_nor_repeat_keys() {
         }
         let sorted = Arc::new(builder.finish());
         let bundle = Bundle { active: Arc::clone(&active), frozen: None, sorted };
-        let mut iter = RangeIter::new(&bundle, KeyRange::all(), reverse);
+        let all = KeyRange::all();
+        let mut iter = RangeIter::new(&bundle, all.bounds(), reverse);
         let mut random = Random(13);
         let mut seen = Vec::new();
         while let Some(item) = iter.next() {
@@ -152,7 +156,7 @@ fn what_is_shown_in_one_go_is_what_comes_next() {
     for round in 0..200 {
         let (a, b) = (&keys[random.below(keys.len())], &keys[random.below(keys.len())]);
         let (range, reverse) = (KeyRange::new(a.clone(), b.clone()), round % 2 == 0);
-        let mut iter = RangeIter::new(&bundle, range.clone(), reverse);
+        let mut iter = RangeIter::new(&bundle, range.bounds(), reverse);
         let mut all = Vec::new();
         while let Some(item) = iter.next() {
             all.push((item.key.to_vec(), item.entry));

@@ -10,7 +10,6 @@ use crate::io::OsDisk;
 use crate::options::Options;
 use crate::recovery;
 use crate::stats::CounterValues;
-use crate::types::KeyRange;
 use crate::value_log::Location;
 use std::sync::atomic::Ordering;
 
@@ -72,7 +71,7 @@ fn jumps(core: &Core) -> usize {
     let mut locations = Vec::new();
     for shard in core.store.table.load_full().shards() {
         let bundle = shard.load();
-        let mut entries = RangeIter::new(&bundle, KeyRange::all(), false);
+        let mut entries = RangeIter::new(&bundle, shard.range.bounds(), false);
         while let Some(item) = entries.next() {
             if let Slot::Value(at) = item.entry.decode() {
                 locations.push(Location(at));

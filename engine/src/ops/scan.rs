@@ -59,8 +59,8 @@ pub(super) trait Visitor {
     /// The next entry.
     fn visit(&mut self, visited: &Visited<'_>) -> Result<Walk>;
 
-    /// After an entry that did not stop the walk: a visitor may go over some of what follows by itself, at most
-    /// `most` entries. Returns how many.
+    /// After a value in the index that did not stop the walk: a visitor may go over those that follow by itself, at
+    /// most `most` entries. Returns how many.
     #[inline]
     fn visit_more(&mut self, _entries: &mut RangeIter<'_>, _most: usize) -> usize {
         0
@@ -298,7 +298,7 @@ impl Core {
                 }
                 let bundle = shard.view(&guard);
                 self.note_scan(shard, bundle);
-                let mut entries = RangeIter::new(bundle, range.intersect(&shard.range), reverse);
+                let mut entries = RangeIter::new(bundle, range.overlap(&shard.range), reverse);
                 while let Some(item) = entries.next() {
                     examined += 1;
                     if settles && !item.is_filed {
@@ -308,14 +308,13 @@ impl Core {
                     let visited = Visited { shard, key, entry, is_filed, ahead, guard: &guard };
                     let walk = visitor.visit(&visited)?;
                     if walk == Walk::Stop || examined == EXAMINED {
-                        // With room for the byte that leads behind it.
-                        let mut last = Vec::with_capacity(key.len() + 1);
-                        last.extend_from_slice(key);
-                        last_key = Some(last);
+                        last_key = Some(entries.into_key());
                         stopped = true;
                         break 'shards;
                     }
-                    examined += visitor.visit_more(&mut entries, EXAMINED - 1 - examined);
+                    if entry.is_inline() {
+                        examined += visitor.visit_more(&mut entries, EXAMINED - 1 - examined);
+                    }
                 }
             }
         }

@@ -182,6 +182,8 @@ impl Core {
     }
 
     /// The value of an entry that a scan has come to.
+    // Into the walk: an answer that goes through memory is stored in parts and loaded whole, and that stalls.
+    #[inline(always)]
     fn view_in_scan<'a>(
         &'a self,
         Wanted { at, ahead, keys_only }: Wanted,

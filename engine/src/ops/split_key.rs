@@ -99,7 +99,7 @@ impl Stretches {
     /// What a range holds, as one stretch; goes over all of it.
     fn exact(bundle: &Bundle, range: &KeyRange) -> Self {
         let mut held = Held::default();
-        let mut entries = RangeIter::new(bundle, range.clone(), false);
+        let mut entries = RangeIter::new(bundle, range.bounds(), false);
         while let Some(item) = entries.next() {
             held.add(item.key, item.entry.decode(), 1);
         }
@@ -139,7 +139,7 @@ impl Stretches {
             before = before.and(*held);
         }
         let from = KeyRange::new(start.clone(), range.end.clone());
-        let mut entries = RangeIter::new(bundle, from, false);
+        let mut entries = RangeIter::new(bundle, from.bounds(), false);
         let mut last: Vec<u8> = Vec::new();
         let mut cut = None;
         while let Some(item) = entries.next() {

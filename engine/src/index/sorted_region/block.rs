@@ -8,12 +8,14 @@
 //! pointer to it, and a merge allocates once for 64 entries.
 
 use std::cmp::Ordering as Order;
+use std::iter::Zip;
+use std::ops::Range;
 use std::ptr::NonNull;
-use std::slice;
+use std::slice::{self, Iter};
 
-use super::keys::Keys;
+use super::keys::{Keys, SHORT};
 use super::slabs;
-use crate::index::cell::{CellRef, Sequence};
+use crate::index::cell::{CellRef, Sequence, Stamp};
 use crate::index::entry::{Entry, Tag};
 use crate::index::key_hash;
 use crate::sync::prefetch;
@@ -29,7 +31,7 @@ const PREFETCHED: usize = 1024;
 
 const _: () = assert!(BLOCK_SUFFIX_BYTES <= u16::MAX as usize);
 // A bit for each entry.
-const _: () = assert!(BLOCK_ENTRIES <= u64::BITS as usize);
+const _: () = assert!(BLOCK_ENTRIES == u64::BITS as usize);
 
 /// A block, or a share in it: cloning makes another owner.
 pub(crate) struct Block(NonNull<Head>);
@@ -281,7 +283,8 @@ impl Block {
         let keys = self.keys();
         let (prefix, suffix) = (keys.prefix(), keys.suffix(index));
         key.clear();
-        key.reserve(prefix.len() + suffix.len());
+        // With room to change it into its neighbours.
+        key.reserve(prefix.len() + suffix.len() + SHORT);
         key.extend_from_slice(prefix);
         key.extend_from_slice(suffix);
     }
@@ -294,10 +297,25 @@ impl Block {
             .with_changed(&head.changed, index)
     }
 
+    /// To read several [cells](Self::cells) as they are now; `None` while one is being changed.
+    #[inline]
+    pub(super) fn stamp(&self) -> Option<Stamp<'_>> {
+        self.head().sequence.stamp()
+    }
+
+    /// The payloads and tags at `places`, to be loaded by a [stamp](Self::stamp).
+    #[inline]
+    pub(super) fn cells(
+        &self,
+        places: Range<usize>,
+    ) -> Zip<Iter<'_, AtomicU64>, Iter<'_, AtomicU8>> {
+        self.payloads()[places.clone()].iter().zip(&self.head().tags[places])
+    }
+
     /// The changed bits. Final only while the shard is frozen and the stripes have been passed.
     #[inline]
     pub(crate) fn changed(&self) -> u64 {
-        // Relaxed, here and below: ordered by that pass, or by the read of an entry, see the cell.
+        // Relaxed, here and below: ordered by that pass, or by a stamp or the read of an entry, see the cell.
         self.head().changed.load(Ordering::Relaxed)
     }
 

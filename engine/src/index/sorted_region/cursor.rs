@@ -4,9 +4,10 @@
 
 use super::SortedRegion;
 use super::block::Block;
+use super::inline_run::InlineRun;
 use super::keys::Keys;
 use crate::index::cell::CellRef;
-use crate::index::entry::{Entry, Slot};
+use crate::index::entry::Entry;
 
 /// How many entries ahead one looks for what is to be fetched.
 const AHEAD: usize = 2;
@@ -89,8 +90,8 @@ impl<'a> SortedCursor<'a> {
         keys.change_to(self.index, &mut self.key);
     }
 
-    /// Goes on in this block, which has `most` entries more that way, and shows each, up to the first that is in no
-    /// index file, or has its value elsewhere, or with which they come to `bytes`. Returns how many, and what they took.
+    /// Goes on in this block, which has `most` entries more that way, and shows some of them: an [`InlineRun`] of
+    /// less than `bytes`. Returns how many, and what they took.
     #[inline]
     pub(crate) fn show_inline(
         &mut self,
@@ -99,21 +100,16 @@ impl<'a> SortedCursor<'a> {
         reverse: bool,
         show: &mut dyn FnMut(&[u8], &[u8]),
     ) -> (usize, usize) {
-        let (mut shown, mut taken) = (0, 0);
-        let Some((block, keys)) = self.here else { return (0, 0) };
-        while shown < most {
-            let next = if reverse { self.index - 1 } else { self.index + 1 };
-            let Slot::Inline(value, len) = block.entry(next).decode() else { break };
-            let with_it = taken + keys.len_of(next) + len;
-            // Whether it is in a file is asked behind the load of the entry, as in a `RangeIter`.
-            if block.is_changed(next) || with_it >= bytes {
-                break;
-            }
-            keys.change_to(next, &mut self.key);
-            self.index = next;
-            show(&self.key, &value[..len]);
-            (shown, taken) = (shown + 1, with_it);
-        }
+        let Self { here: Some((block, keys)), index, key, .. } = self else { return (0, 0) };
+        let shown = if reverse {
+            InlineRun::<true>::after((block, keys), *index, most, bytes)
+                .map(|run| run.show(key, show))
+        } else {
+            InlineRun::<false>::after((block, keys), *index, most, bytes)
+                .map(|run| run.show(key, show))
+        };
+        let Some((shown, taken)) = shown else { return (0, 0) };
+        *index = if reverse { *index - shown } else { *index + shown };
         (shown, taken)
     }
 
@@ -121,6 +117,11 @@ impl<'a> SortedCursor<'a> {
     #[inline]
     pub(crate) fn key(&self) -> Option<&[u8]> {
         self.here.is_some().then_some(self.key.as_slice())
+    }
+
+    /// The key here, in the cursor's buffer.
+    pub(crate) fn into_key(self) -> Vec<u8> {
+        self.key
     }
 
     /// The entry's cell here.

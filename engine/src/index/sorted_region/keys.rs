@@ -4,6 +4,7 @@
 //! the parts takes longer than to read one.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use crate::index::heads::{behind, head_of, is_same};
 use crate::sync::prefetch;
@@ -52,13 +53,18 @@ impl<'a> Keys<'a> {
     /// What the key at `index` has behind it.
     #[inline]
     pub(super) fn suffix(&self, index: usize) -> &'a [u8] {
+        &self.suffixes[self.span(index)]
+    }
+
+    /// Where that is among the suffixes.
+    #[inline(always)]
+    fn span(&self, index: usize) -> Range<usize> {
         // Mostly so: the ends are in a line of memory that is not needed for anything else.
         if self.each > 0 {
-            return &self.suffixes[index * self.each..][..self.each];
+            return index * self.each..(index + 1) * self.each;
         }
         let end = |index: usize| usize::from(u16::from_le_bytes(self.ends[index]));
-        let start = if index == 0 { 0 } else { end(index - 1) };
-        &self.suffixes[start..end(index)]
+        (if index == 0 { 0 } else { end(index - 1) })..end(index)
     }
 
     /// Has the processor fetch the key at `index` from where it is if all are of about one length: where it really is,
@@ -74,10 +80,20 @@ impl<'a> Keys<'a> {
         prefetch(self.suffixes.as_ptr().wrapping_add(at), 1);
     }
 
-    /// The length of the key at `index`.
+    /// The length of each suffix, and all of them in a row; the length is 0 if they differ.
     #[inline]
-    pub(super) fn len_of(&self, index: usize) -> usize {
-        self.prefix.len() + self.suffix(index).len()
+    pub(super) fn even_suffixes(&self) -> (usize, &'a [u8]) {
+        (self.each, self.suffixes)
+    }
+
+    /// How long the keys at `places` are together.
+    #[inline]
+    pub(super) fn bytes_of(&self, places: &Range<usize>) -> usize {
+        if places.is_empty() {
+            return 0;
+        }
+        let suffixes = self.span(places.start).start..self.span(places.end - 1).end;
+        self.prefix.len() * places.len() + suffixes.len()
     }
 
     /// Whether the key at `index` is `key`.
@@ -120,59 +136,25 @@ impl<'a> Keys<'a> {
     /// Changes `key`, which is one of these, into the one at `index`.
     #[inline(always)]
     pub(super) fn change_to(&self, index: usize, key: &mut Vec<u8>) {
-        let suffix = self.suffix(index);
-        // Neighbours mostly are of one length, and differ in a few bytes: a call would take longer.
-        if let Some(old) = key.get_mut(self.prefix.len()..)
-            && old.len() == suffix.len()
-            && old.len() <= SHORT
-        {
-            copy_short(old, suffix);
-        } else {
-            key.truncate(self.prefix.len());
-            key.extend_from_slice(suffix);
+        let span = self.span(index);
+        key.truncate(self.prefix.len());
+        // More than is needed, and cut: one move, where a call or a branch on the length would take longer.
+        match self.suffixes[span.start..].first_chunk::<SHORT>() {
+            Some(padded) if span.len() <= SHORT => {
+                key.extend_from_slice(padded);
+                key.truncate(self.prefix.len() + span.len());
+            }
+            _ => key.extend_from_slice(&self.suffixes[span]),
         }
     }
 }
 
-/// What [`copy_short`] copies at most.
-const SHORT: usize = 16;
-
-/// Copies at most [`SHORT`] bytes between slices of one length: by two halves that may overlap.
-#[inline]
-fn copy_short(to: &mut [u8], from: &[u8]) {
-    macro_rules! halves {
-        ($half:literal) => {
-            if let (Some(first), Some(last)) =
-                (from.first_chunk::<$half>(), from.last_chunk::<$half>())
-                && let Some(to_first) = to.first_chunk_mut::<$half>()
-            {
-                *to_first = *first;
-                if let Some(to_last) = to.last_chunk_mut::<$half>() {
-                    *to_last = *last;
-                }
-                return;
-            }
-        };
-    }
-    halves!(8);
-    halves!(4);
-    halves!(2);
-    halves!(1);
-}
+/// So many bytes are copied by one instruction.
+pub(super) const SHORT: usize = 16;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn short_copies_are_whole() {
-        for len in 0..=SHORT {
-            let from: Vec<u8> = (1..=len as u8).collect();
-            let mut to = vec![0; len];
-            copy_short(&mut to, &from);
-            assert_eq!(to, from);
-        }
-    }
 
     #[test]
     fn suffixes_of_one_length_are_found_without_their_ends() {
@@ -200,8 +182,8 @@ mod tests {
 
     #[test]
     fn a_key_changes_into_any_other() {
-        let suffixes =
-            ["", "a", "b", "bcdefghijklmnopq", "bcdefghijklmnopr", "bcdefghijklmnopqrst"];
+        // Too long for one move, just not, and too close to the end.
+        let suffixes = ["", "a", "bcdefghijklmnopq", "bcdefghijklmnopqr", "bcdefghijklmnopr", "c"];
         let mut bytes = Vec::new();
         let mut end = 0u16;
         for suffix in suffixes {

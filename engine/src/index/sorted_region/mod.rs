@@ -12,6 +12,7 @@ mod arenas;
 mod block;
 mod builder;
 mod cursor;
+mod inline_run;
 mod keys;
 mod pending;
 mod slabs;

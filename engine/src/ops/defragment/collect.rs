@@ -41,7 +41,7 @@ impl Core {
             let table = self.store.table.load_full();
             'shards: for shard in table.covering(&rest) {
                 let bundle = shard.load();
-                let mut entries = RangeIter::new(&bundle, rest.intersect(&shard.range), false);
+                let mut entries = RangeIter::new(&bundle, rest.overlap(&shard.range), false);
                 while let Some(item) = entries.next() {
                     if let Slot::Value(at) = item.entry.decode()
                         && segments.contains(&log.segment_of(Location(at)))

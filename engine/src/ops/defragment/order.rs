@@ -208,7 +208,7 @@ impl Core {
             let table = self.store.table.load_full();
             'shards: for shard in table.covering(&rest) {
                 let bundle = shard.load();
-                let mut items = RangeIter::new(&bundle, rest.intersect(&shard.range), false);
+                let mut items = RangeIter::new(&bundle, rest.overlap(&shard.range), false);
                 while let Some(item) = items.next() {
                     if let Slot::Value(at) = item.entry.decode()
                         && is_wanted(log.segment_of(Location(at)))

@@ -17,7 +17,7 @@ impl Core {
         let mut wrong = Vec::new();
         for shard in self.store.table.load_full().shards() {
             let bundle = shard.load();
-            let mut entries = RangeIter::new(&bundle, shard.range.clone(), false);
+            let mut entries = RangeIter::new(&bundle, shard.range.bounds(), false);
             let mut bytes = 0;
             while let Some(item) = entries.next() {
                 let slot = item.entry.decode();
