@@ -42,13 +42,20 @@ pub(crate) fn open_directory(dir: &Path) -> Result<PathBuf> {
     dir.canonicalize().with_context(context)
 }
 
-/// Removes the directory; whether there was one.
+/// Removes the directory, unless a run has its [`Scratch`] in it; whether there was one.
 pub(crate) fn clean(dir: &Path) -> Result<bool> {
     if !dir.exists() {
         return Ok(false);
     }
     if !dir.join(MARKER).exists() {
         bail!("{} is not a directory of vmemkv-bench: it stays", dir.display());
+    }
+    if let Some((pid, path)) = runs(dir)?.into_iter().find(|(pid, _)| is_alive(*pid)) {
+        bail!(
+            "process {pid} uses {}: end it first, or if that is no benchmark remove {}",
+            dir.display(),
+            path.display()
+        );
     }
     swap::remove_left(dir)?;
     fs::remove_dir_all(dir).with_context(|| format!("remove {}", dir.display()))?;
@@ -270,16 +277,26 @@ impl Drop for Scratch {
     }
 }
 
-/// Removes the directories of runs whose process is gone.
-fn remove_stale(dir: &Path) -> Result<()> {
+/// The directories of runs, each with its process.
+fn runs(dir: &Path) -> Result<Vec<(u32, PathBuf)>> {
+    let mut runs = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| format!("read {}", dir.display()))? {
         let entry = entry?;
         let name = entry.file_name();
-        let pid: Option<u32> = name.to_str().and_then(|name| name.strip_prefix(RUN)?.parse().ok());
-        if pid.is_some_and(|pid| !Path::new("/proc").join(pid.to_string()).exists()) {
-            fs::remove_dir_all(entry.path())
-                .with_context(|| format!("remove {}", entry.path().display()))?;
-        }
+        let pid = name.to_str().and_then(|name| name.strip_prefix(RUN)?.parse().ok());
+        runs.extend(pid.map(|pid| (pid, entry.path())));
+    }
+    Ok(runs)
+}
+
+fn is_alive(pid: u32) -> bool {
+    Path::new("/proc").join(pid.to_string()).exists()
+}
+
+/// Removes those whose process is gone.
+fn remove_stale(dir: &Path) -> Result<()> {
+    for (_, path) in runs(dir)?.into_iter().filter(|(pid, _)| !is_alive(*pid)) {
+        fs::remove_dir_all(&path).with_context(|| format!("remove {}", path.display()))?;
     }
     Ok(())
 }
@@ -390,6 +407,21 @@ mod tests {
         assert!(!dir.path().join("run-999999999").exists());
         assert!(["run-1", "run-x", "corpus"].iter().all(|name| dir.path().join(name).exists()));
         drop(scratch);
+    }
+
+    #[test]
+    fn the_data_of_a_run_that_goes_on_is_not_cleaned() {
+        let parent = tempfile::tempdir().expect("dir");
+        let dir = parent.path().join("data");
+        fs::create_dir(&dir).expect("mkdir");
+        fs::write(dir.join(MARKER), "").expect("marker");
+        let scratch = Scratch::new(&dir).expect("scratch");
+        let refusal = clean(&dir).expect_err("in use").to_string();
+        assert!(refusal.contains(&format!("process {} ", std::process::id())), "{refusal}");
+        assert!(dir.join(MARKER).exists());
+        drop(scratch);
+        fs::create_dir(dir.join("run-999999999")).expect("of a killed run");
+        assert!(clean(&dir).expect("clean"));
     }
 
     #[test]
