@@ -103,10 +103,11 @@ pub(crate) fn run(arguments: &AmplificationArguments) -> Result<bool> {
         aged: false,
         rested: false,
     };
+    // Before the load: it tells `clean` that the data is in use.
+    let scratch = Scratch::new(&dir)?;
     if !corpus.is_complete(&dir) {
         command::prepare(&corpus, &dir, None)?;
     }
-    let scratch = Scratch::new(&dir)?;
     let phase = |name: &str, limits: Limits| -> Result<Overwritten> {
         eprintln!("{name}: copying the corpus");
         scratch.restore(&corpus.data(&dir))?;

@@ -129,6 +129,8 @@ pub(crate) fn run(arguments: &JobsArguments) -> Result<bool> {
         aged: false,
         rested: false,
     };
+    // Before the load: it tells `clean` that the data is in use.
+    let scratch = Scratch::new(&dir)?;
     if !corpus.is_complete(&dir) {
         command::prepare(&corpus, &dir, None)?;
     }
@@ -144,7 +146,6 @@ pub(crate) fn run(arguments: &JobsArguments) -> Result<bool> {
             jobs.map(|job| JobResult::new(job, scenario))
         })
         .collect();
-    let scratch = Scratch::new(&dir)?;
     let runs = results.len() as u32 * arguments.rounds;
     let deadline = began + Duration::from_secs(60 * arguments.minutes);
     let mut done = 0;
