@@ -53,7 +53,8 @@ pub use backup::{
 pub use engine::Engine;
 pub use error::{Error, ErrorKind, Result};
 pub use feed::{Change, ChangeKind, Changes, ChangesWait, Stretch};
-pub use memory::{keep_heap_small, memory_limit_bytes};
+pub use io::memory_limit_bytes;
+pub use memory::keep_heap_small;
 pub use options::*;
 pub use shard_changes::{Freeze, ShardChange};
 pub use space::LogHold;

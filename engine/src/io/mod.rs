@@ -17,6 +17,7 @@ mod os;
 mod read_buffer;
 mod read_queue;
 mod read_together;
+mod system_memory;
 pub mod testing;
 
 use std::io;
@@ -35,6 +36,8 @@ pub use open_files::allow_open_files;
 pub use os::OsDisk;
 pub(crate) use read_buffer::ReadBuffer;
 pub(crate) use read_together::{ReadTogether, Reads};
+pub(crate) use system_memory::has_free_memory;
+pub use system_memory::memory_limit_bytes;
 
 /// A directory tree on a disk.
 pub trait Disk: Send + Sync {

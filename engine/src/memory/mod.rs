@@ -7,14 +7,13 @@
 //! keys is ever refused for want of memory.
 
 mod allocator;
-mod limit;
+mod budget;
 
 use crate::sync::primitives::atomic::{AtomicU64, Ordering};
 
 pub use allocator::keep_heap_small;
 pub(crate) use allocator::trim_heap;
-pub(crate) use limit::default_budget;
-pub use limit::memory_limit_bytes;
+pub(crate) use budget::default_budget;
 
 use crate::error::{Error, ErrorKind};
 

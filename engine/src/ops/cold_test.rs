@@ -31,7 +31,7 @@ fn key(number: usize) -> Vec<u8> {
 }
 
 impl Cold {
-    /// Written by `step`, checkpointed, and all taken for cold.
+    /// Written by `step`, checkpointed, and all taken for cold, on a machine without free memory.
     fn new(step: usize, value_bytes: usize, compression: Compression) -> Self {
         // Not the system's folder for such files, which may be in memory and have no direct reads.
         let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
@@ -44,6 +44,7 @@ impl Cold {
         }
         cold.core.checkpoint().unwrap();
         cold.core.store.value_log.all_cold.store(true, Ordering::Relaxed);
+        cold.core.store.value_log.pretend_free_memory(false);
         cold
     }
 
@@ -130,6 +131,21 @@ fn what_is_read_stays_in_memory_unless_that_is_short() {
             let kept = cold.kept_by(|| read(&cold));
             assert_eq!(kept > KEYS / 2, value_bytes == 6000, "{case}, again: {kept}");
         }
+    }
+}
+
+#[test]
+fn small_records_are_all_kept_after_an_eviction_if_memory_is_free() {
+    for (value_bytes, is_free, keeps_all) in
+        [(6000, true, true), (6000, false, false), (30_000, true, false)]
+    {
+        let cold = Cold::new(SCATTERED, value_bytes, Compression::None);
+        cold.core.store.value_log.pretend_free_memory(is_free);
+        let get_all = || (0..KEYS).for_each(|number| drop(cold.core.get(&key(number)).unwrap()));
+        assert_eq!(cold.kept_by(get_all), KEYS);
+        let kept = cold.kept_by(get_all);
+        let expected = if keeps_all { KEYS..KEYS + 1 } else { 0..KEYS / 2 };
+        assert!(expected.contains(&kept), "{value_bytes}, {is_free}: {kept}");
     }
 }
 

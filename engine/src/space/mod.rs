@@ -16,8 +16,7 @@ use std::time::{Duration, Instant};
 
 use crate::core::Core;
 use crate::error::{Error, ErrorKind, Result};
-use crate::io::Disk;
-use crate::memory::memory_limit_bytes;
+use crate::io::{Disk, memory_limit_bytes};
 use crate::options::Options;
 use crate::stats::{Counters, DiskStats};
 use crate::sync::primitives::Mutex;

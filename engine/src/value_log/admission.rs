@@ -3,7 +3,8 @@
 //! Where memory is short, a record that comes in pushes another out, which costs the kernel more than the read, and
 //! most cold records are not asked for again in time. So only one read in several is admitted then, and a small one whose page
 //! was missed a moment ago: what is asked for often soon has its turn. (q-LRU and 2-LRU: Martina, Garetto and Leonardi, "A unified
-//! approach to the performance analysis of caching systems", 2014.) Memory counts as short when a record that was admitted is found cold again.
+//! approach to the performance analysis of caching systems", 2014.) Memory counts as short when a record that was admitted is found cold again;
+//! by a small read, only if the system has [none free](super::free_memory).
 //!
 //! Invariants: while nothing is evicted every read is admitted, and so again [`SELECTIVE_READS`] after the last sign of it.
 
@@ -13,6 +14,7 @@ use super::ValueLog;
 use super::location::Location;
 use super::placement::PAGE;
 use super::segment::Segment;
+use crate::io::has_free_memory;
 use crate::sync::primitives::atomic::{AtomicU16, AtomicU64, Ordering};
 
 /// While memory is short one large read is admitted of as many as it has pages, within these bounds.
@@ -38,7 +40,7 @@ pub(super) struct Admission {
 
 impl Admission {
     /// Counts a cold read at an offset of the log; whether it goes into the page cache. `was_evicted`: its record has
-    /// been there.
+    /// been there, which counts as a sign that memory is short.
     pub(super) fn admits(&self, offset: u64, bytes: u64, was_evicted: bool) -> bool {
         let read = self.reads.fetch_add(1, Ordering::Relaxed);
         if was_evicted {
@@ -89,7 +91,12 @@ impl ValueLog {
         // The page may have been admitted for a neighbour, and only the rest of this record be missing.
         let was_evicted = segment.residency.swap_admitted(within, false)
             && !self.mapping.is_resident(at.offset(), 1);
-        let is_admitted = admission.admits(at.offset(), bytes, was_evicted);
+        // Memory may only seem free, under a limit that cannot be seen from here. To admit all then costs small
+        // reads a tenth of their rate, but large ones nearly half.
+        let is_excused = || {
+            bytes <= SMALL_BYTES && self.free_memory.is_there(self.clock.now_ms(), has_free_memory)
+        };
+        let is_admitted = admission.admits(at.offset(), bytes, was_evicted && !is_excused());
         if is_admitted {
             segment.residency.swap_admitted(within, true);
         }

@@ -36,6 +36,7 @@ mod explore_test;
 #[cfg(test)]
 mod fault_test;
 mod fetch;
+mod free_memory;
 mod location;
 mod mapping;
 mod once;
@@ -98,6 +99,7 @@ pub(crate) use self::tail_writer::TailWriter;
 
 use self::admission::Admission;
 pub(crate) use self::fetch::{Fetch, Fetched};
+use self::free_memory::FreeMemory;
 use self::mapping::Mapping;
 use self::segment::Segment;
 use self::tail::Tail;
@@ -138,6 +140,8 @@ pub(crate) struct ValueLog {
     get_admission: Admission,
     /// The same of scans.
     scan_admission: Admission,
+    /// For both: while there is some, the eviction of a small record is no sign that memory is short.
+    free_memory: FreeMemory,
     /// What has expired counts as dead.
     clock: Clock,
     /// All of it is taken for cold: more than fits memory is too much for a test.

@@ -13,6 +13,7 @@ use crate::sync::primitives::Mutex;
 use super::ValueLog;
 use super::admission::Admission;
 use super::base::SegmentBase;
+use super::free_memory::FreeMemory;
 use super::location::{MAX_ALLOCATED, MAX_OFFSET};
 use super::mapping::Mapping;
 use super::once::Unsynced;
@@ -98,6 +99,7 @@ impl ValueLog {
             copy_padding: 0.into(),
             get_admission: Admission::default(),
             scan_admission: Admission::default(),
+            free_memory: FreeMemory::new(),
             clock: options.clock.clone(),
             #[cfg(test)]
             all_cold: false.into(),

@@ -7,8 +7,14 @@ use super::{Location, ValueLog};
 impl ValueLog {
     /// As if records that were admitted had been found evicted.
     pub(crate) fn make_memory_short(&self) {
+        self.pretend_free_memory(false);
         self.get_admission.admits(0, 0, true);
         self.scan_admission.admits(0, 0, true);
+    }
+
+    /// As if the system had memory to spare, or none.
+    pub(crate) fn pretend_free_memory(&self, is_there: bool) {
+        *self.free_memory.pretended.lock() = Some(is_there);
     }
 
     /// Drops all records from the page cache.

@@ -1,49 +1,65 @@
-//! The memory that this process may take: the least of what its control groups and the machine
-//! allow, less what all but the indexes needs.
+//! What the control groups of this process and the machine say of memory: how much it may take, and whether some is free.
 //!
-//! Invariants: a pure function of the texts that the kernel shows, which are handed in; a limit
-//! that cannot be read is none; the answer is never 0.
+//! Invariants: pure functions of the texts that the kernel shows, which are handed in; a limit
+//! that cannot be read is none; under one whose use cannot be read no memory is free.
 
 use std::path::{Path, PathBuf};
 
 /// Where the groups are mounted.
 const V2: &str = "/sys/fs/cgroup";
 const V1: &str = "/sys/fs/cgroup/memory";
-/// Threads, connections, requests under way: what a process takes that holds no keys.
-const PROCESS_BYTES: u64 = 64 << 20;
+/// The file with the limit of a group of version 1.
+const V1_LIMIT: &str = "memory.limit_in_bytes";
+/// A group is full with no more than this part of its limit left: the kernel evicts only at the limit.
+const GROUP_LEFT_ONE_IN: u64 = 32;
+/// The same for the machine: of a small one the kernel keeps several percent free.
+const MACHINE_LEFT_ONE_IN: u64 = 8;
 
 /// Reads a file of the kernel; `None` when there is none.
 type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
-/// The budget of the indexes of an engine whose rings and buffers take `buffers_bytes`.
-pub(crate) fn default_budget(buffers_bytes: u64) -> u64 {
-    memory_limit_bytes().map_or(u64::MAX, |limit| budget(limit, buffers_bytes))
-}
-
 /// The memory that this process may take: the least of its control groups (v1 or v2) and the machine. `None` when the
 /// system does not say.
 pub fn memory_limit_bytes() -> Option<u64> {
-    process_limit(&|path| std::fs::read_to_string(path).ok())
+    process_limit(&read_text)
 }
 
-/// The indexes' part of `limit` bytes: all but the buffers, the process itself and an eighth for
-/// what the allocator loses and the page cache of what is being written. At least a quarter: where
-/// the rest does not fit either, no budget helps.
-fn budget(limit: u64, buffers_bytes: u64) -> u64 {
-    let rest = buffers_bytes.saturating_add(PROCESS_BYTES).saturating_add(limit / 8);
-    limit.saturating_sub(rest).max(limit / 4).max(1)
+/// Whether the page cache can grow for this process without pushing anything out. It reads some files of the kernel.
+pub(crate) fn has_free_memory() -> bool {
+    is_memory_free(&read_text)
+}
+
+fn read_text(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok()
 }
 
 /// The least of all limits in bytes; `None` when nothing limits.
 fn process_limit(read: Read<'_>) -> Option<u64> {
+    let machine = read(Path::new("/proc/meminfo")).and_then(|text| bytes_of(&text, "MemTotal:"));
+    group_limits(read).into_iter().map(|(_, bytes)| bytes).chain(machine).min()
+}
+
+fn is_memory_free(read: Read<'_>) -> bool {
+    let machine = read(Path::new("/proc/meminfo")).unwrap_or_default();
+    let [Some(total), Some(free)] = ["MemTotal:", "MemFree:"].map(|name| bytes_of(&machine, name))
+    else {
+        return false;
+    };
+    let has_some_left = |(file, limit): &(PathBuf, u64)| {
+        let is_v1 = file.ends_with(V1_LIMIT);
+        let usage = if is_v1 { "memory.usage_in_bytes" } else { "memory.current" };
+        let used = read(&file.with_file_name(usage)).and_then(|text| text.trim().parse().ok());
+        used.is_some_and(|used| limit.saturating_sub(used) > limit / GROUP_LEFT_ONE_IN)
+    };
+    free > total / MACHINE_LEFT_ONE_IN
+        && group_limits(read).iter().filter(|(_, limit)| *limit < total).all(has_some_left)
+}
+
+/// The limits of the groups of this process in bytes, each with its file.
+fn group_limits(read: Read<'_>) -> Vec<(PathBuf, u64)> {
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
-    let machine = read(Path::new("/proc/meminfo")).and_then(|text| total(&text));
-    groups
-        .lines()
-        .flat_map(limit_files)
-        .filter_map(|path| limit(&read(&path)?))
-        .chain(machine)
-        .min()
+    let with_limit = |file: PathBuf| limit(&read(&file)?).map(|bytes| (file, bytes));
+    groups.lines().flat_map(limit_files).filter_map(with_limit).collect()
 }
 
 /// The files with the limits of a group and of all groups around it; for a line of
@@ -60,7 +76,7 @@ fn limit_files(line: &str) -> Vec<PathBuf> {
     let (mount, files): (_, &[&str]) = if controllers.is_empty() {
         (V2, &["memory.max", "memory.high"])
     } else if controllers.split(',').any(|controller| controller == "memory") {
-        (V1, &["memory.limit_in_bytes"])
+        (V1, &[V1_LIMIT])
     } else {
         return Vec::new();
     };
@@ -74,9 +90,9 @@ fn limit(text: &str) -> Option<u64> {
     text.trim().parse().ok().filter(|bytes| *bytes > 0)
 }
 
-/// The memory of the machine.
-fn total(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+/// A figure of the machine's memory.
+fn bytes_of(meminfo: &str, name: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }
@@ -87,11 +103,15 @@ mod tests {
 
     const MACHINE: (&str, &str) = ("/proc/meminfo", "MemTotal:       1000 kB\nMemFree: 1 kB\n");
 
-    fn found(files: &[(&str, &str)]) -> Option<u64> {
-        process_limit(&|path| {
+    fn reader(files: &[(&str, &str)]) -> impl Fn(&Path) -> Option<String> {
+        move |path| {
             let found = files.iter().find(|(name, _)| Path::new(name) == path);
             found.map(|(_, text)| (*text).to_owned())
-        })
+        }
+    }
+
+    fn found(files: &[(&str, &str)]) -> Option<u64> {
+        process_limit(&reader(files))
     }
 
     #[test]
@@ -147,10 +167,31 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_is_left_out_and_something_always_remains() {
-        assert_eq!(budget(1 << 30, 32 << 20), (1 << 30) - (32 << 20) - (64 << 20) - (128 << 20));
-        assert_eq!(budget(64 << 20, 32 << 20), 16 << 20);
-        assert_eq!(budget(1, u64::MAX), 1);
-        assert!(budget(u64::MAX, 0) > 1 << 60);
+    fn memory_is_free_while_the_machine_and_every_group_have_a_good_part_left() {
+        let is_free = |free_kib: u32, groups: &[(&str, &str)]| {
+            let machine =
+                format!("MemTotal: 800 kB\nMemFree: {free_kib} kB\nMemAvailable: 700 kB\n");
+            let own = ("/proc/self/cgroup", "4:memory:/a\n0::/a/b\n");
+            is_memory_free(&reader(&[&[("/proc/meminfo", &*machine), own], groups].concat()))
+        };
+        assert!(is_free(101, &[]) && !is_free(100, &[]));
+        for (limit, used) in [
+            ("memory/a/memory.limit_in_bytes", "memory/a/memory.usage_in_bytes"),
+            ("a/b/memory.max", "a/b/memory.current"),
+            ("a/b/memory.high", "a/b/memory.current"),
+            ("a/memory.max", "a/memory.current"),
+        ] {
+            let (limit, used) = (&*format!("{V2}/{limit}"), &*format!("{V2}/{used}"));
+            let with = |used_bytes| [(limit, "3200\n"), (used, used_bytes)];
+            assert!(is_free(500, &with("3099\n")), "{limit}");
+            assert!(!is_free(100, &with("0\n")), "{limit}: the machine is full");
+            for full in ["3100\n", "4000\n", "unknown"] {
+                assert!(!is_free(500, &with(full)), "{limit}: {full}");
+            }
+            for none in ["max\n", "9223372036854771712\n"] {
+                assert!(is_free(500, &[(limit, none)]), "{limit}: {none}");
+            }
+        }
+        assert!(!is_memory_free(&reader(&[])), "the system does not say");
     }
 }
