@@ -89,6 +89,8 @@ fn overwrite(options: Options, seed: u64) -> Cost {
     engine.checkpoint().unwrap();
     let copied = || engine.stats().counters.defragment_copied_bytes;
     let (stop, most_bytes, half) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+    // Of all writers: one alone may be far ahead of the others.
+    let begun = AtomicU64::new(0);
     std::thread::scope(|scope| {
         let stop_all = StopOnDrop(&stop);
         scope.spawn(|| {
@@ -99,12 +101,11 @@ fn overwrite(options: Options, seed: u64) -> Cost {
         });
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
-                let (put, half, copied) = (&put, &half, &copied);
+                let (put, begun, half, copied) = (&put, &begun, &half, &copied);
                 scope.spawn(move || {
                     let mut random = Random(seed.wrapping_mul(31).wrapping_add(writer));
-                    let turns = TIMES * KEYS / WRITERS;
-                    for turn in 0..turns {
-                        if writer == 0 && turn == turns / 2 {
+                    for turn in 0..TIMES * KEYS / WRITERS {
+                        if begun.fetch_add(1, Ordering::Relaxed) == TIMES * KEYS / 2 {
                             half.store(copied(), Ordering::Relaxed);
                         }
                         put(random.below(KEYS), turn % 4 == 0);
