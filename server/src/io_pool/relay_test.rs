@@ -128,8 +128,12 @@ fn no_job_is_left_by_a_runtime_that_ends_within_the_turn() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (relay, held) = (Relay::default(), Arc::new(()));
     let of_job = Arc::clone(&held);
-    runtime.block_on(async { relay.hand(Length::Long, move || drop(of_job)) });
-    assert_eq!(Arc::strong_count(&held), 2, "the turn is not over");
+    runtime.block_on(async {
+        relay.hand(Length::Long, move || drop(of_job));
+        // Only in here: `block_on` drops the waker as it returns, and a thread may have the job at once.
+        let queue = relay.queue();
+        assert!(!queue.is_called && queue.jobs.len() == 1, "the turn is not over");
+    });
     drop(runtime);
     assert_eq!(Arc::strong_count(&held), 1);
 }
