@@ -124,7 +124,8 @@ async fn calls_and_frames_that_take_long_are_slow_however_they_end() {
 #[tokio::test]
 async fn what_a_call_has_waited_for_is_known() {
     let serve = service_fn(|_: Request<Body>| async {
-        waiting(tokio::time::sleep(Duration::from_millis(2))).await;
+        // In a block, so that the sleep begins no earlier than the wait.
+        waiting(async { tokio::time::sleep(Duration::from_millis(2)).await }).await;
         let waited = Serving::current().unwrap().waited();
         assert!(waited >= Duration::from_millis(2), "{waited:?}");
         Ok::<_, Infallible>(Response::new(Body::empty()))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::test_member::{PATIENCE, TestMember, free_address, group_of_three, leader_of, until};
+use super::test_member::{TestMember, confirmed_leader_of, free_address, group_of_three, until};
 
 fn dirs() -> Vec<TempDir> {
     (0..3).map(|_| tempfile::tempdir().unwrap()).collect()
@@ -67,8 +67,7 @@ async fn m18_a_first_router_that_was_wiped_makes_no_second_cluster() {
     for other in &others {
         other.enter(&configured).await.unwrap().unwrap();
     }
-    let leader = leader_of(&others).await;
-    others[leader].node.linearizable(PATIENCE).await.unwrap();
+    confirmed_leader_of(&others).await;
     until("it says what to do", || waits().contains("vmemkv router add")).await;
     tokio::time::sleep(Duration::from_millis(700)).await;
     assert!(first.node.members().is_empty() && !entering.is_finished());

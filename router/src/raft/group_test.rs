@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::test_member::{PATIENCE, TestMember, free_address, group_of_three, leader_of};
+use super::test_member::{
+    PATIENCE, TestMember, confirmed_leader_of, free_address, group_of_three, leader_of,
+};
 use crate::state::{Action, Command, Outcome, Registration};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,8 +99,7 @@ async fn a_proposal_that_comes_again_under_another_leader_is_answered_and_not_do
     assert!(matches!(first, Outcome::Registered { .. }), "{first:?}");
     leader.stop().await;
 
-    let leader = &members[leader_of(&members).await];
-    leader.node.linearizable(PATIENCE).await.unwrap();
+    let leader = &members[confirmed_leader_of(&members).await];
     let commands = || leader.node.state().read(|state| state.cluster.commands);
     let before = commands();
     let again = leader.node.raft().client_write(command.clone()).await.unwrap().data;

@@ -7,7 +7,9 @@ use tempfile::TempDir;
 use vmemkv_proto::{ApiError, ErrorKind};
 
 use super::RouterAddress;
-use super::test_member::{PATIENCE, TestMember, group_of_three, leader_of, until};
+use super::test_member::{
+    PATIENCE, TestMember, confirmed_leader_of, group_of_three, leader_of, until,
+};
 use super::types::Vote;
 
 async fn add(leader: &TestMember, raft: &str) -> Result<u64, ApiError> {
@@ -47,8 +49,7 @@ async fn a_router_is_replaced_by_adding_first_and_removing_after() {
     // The new one carries the group together with one old one.
     members.remove(0).stop().await;
     members.push(new);
-    let leader = leader_of(&members).await;
-    members[leader].node.linearizable(PATIENCE).await.unwrap();
+    let leader = confirmed_leader_of(&members).await;
     assert!(members[leader].register(2).await);
     for member in members {
         member.knows(2).await;
@@ -96,8 +97,7 @@ async fn a_leader_removes_itself_and_the_others_go_on() {
     let id = leader.node.id();
     leader.node.remove_member(id).await.unwrap();
     until("it leads no longer", || !leader.node.leads()).await;
-    let next = leader_of(&members).await;
-    members[next].node.linearizable(PATIENCE).await.unwrap();
+    let next = confirmed_leader_of(&members).await;
     until("it is no member", || members[next].node.members().len() == 2).await;
     let found = async {
         while !leader.node.is_removed().await {

@@ -59,6 +59,20 @@ pub(super) async fn leader_of(members: &[TestMember]) -> usize {
     found.unwrap()
 }
 
+/// Which of these members leads, once a quorum has confirmed it: on a busy machine a voter may stand itself
+/// before it hears from the one that it has just elected.
+pub(super) async fn confirmed_leader_of(members: &[TestMember]) -> usize {
+    let began = tokio::time::Instant::now();
+    loop {
+        let leader = leader_of(members).await;
+        match members[leader].node.linearizable(PATIENCE).await {
+            Ok(()) => return leader,
+            Err(error) => assert!(began.elapsed() < PATIENCE, "no leader is confirmed: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// Three members of a new group and cluster.
 pub(super) async fn group_of_three() -> (Vec<TempDir>, Vec<TestMember>) {
     let dirs: Vec<TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
