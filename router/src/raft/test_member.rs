@@ -87,7 +87,7 @@ pub(super) async fn group_of_three() -> (Vec<TempDir>, Vec<TestMember>) {
     for enters in entering {
         enters.await.unwrap().unwrap();
     }
-    let leader = &members[leader_of(&members).await];
+    let leader = &members[confirmed_leader_of(&members).await];
     let create = Action::CreateCluster { cluster_id: 7, lease_ms: 1_000, boundaries: Vec::new() };
     leader.node.propose(create, PATIENCE).await.unwrap();
     for member in &members {

@@ -124,7 +124,7 @@ fn jobs_are_dropped_with_the_runtime() {
 }
 
 #[test]
-fn no_job_is_left_by_a_runtime_that_ends_within_the_turn() {
+fn no_job_is_left_by_a_turn_that_ends_without_a_wake() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (relay, held) = (Relay::default(), Arc::new(()));
     let of_job = Arc::clone(&held);
