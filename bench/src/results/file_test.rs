@@ -40,6 +40,19 @@ fn what_is_written_is_read_again() {
 }
 
 #[test]
+fn figures_keep_their_last_digit() {
+    let dir = tempfile::tempdir().expect("dir");
+    let path = dir.path().join("results.json");
+    // Of a real run; a parser that is only nearly exact reads their neighbours.
+    let rates = [("vmemkv", 0.007_699_457_786_570_159_5), ("lmdb", 0.000_399_851_902_166_896_04)];
+    let mut results = Results::empty();
+    results.position_of(machine("a"));
+    results.put(cell("insert", &rates));
+    results.write(&path).expect("write");
+    assert_eq!(Results::read(&path).expect("read"), results);
+}
+
+#[test]
 fn a_file_that_is_none_stays_as_it_is() {
     let dir = tempfile::tempdir().expect("dir");
     let path = dir.path().join("results.json");
