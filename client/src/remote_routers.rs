@@ -70,17 +70,21 @@ impl RemoteRouters {
         self.each(deadline, |connection, _| async move { Ok(connection) }).await
     }
 
-    /// Waits until a router can be reached.
+    /// Waits until a router can be reached. If the deadline cuts an attempt off, the error is that of the one before.
     pub(crate) async fn reach(&self, deadline: Deadline, jitter: Jitter) -> Result<()> {
         let mut retry = Retry::new(jitter);
+        let mut refusal = None;
         loop {
             let Err(error) = self.connection(deadline).await else { return Ok(()) };
-            if error.kind() != ErrorKind::Unavailable {
-                return Err(error);
+            match error.kind() {
+                ErrorKind::Unavailable => {}
+                ErrorKind::DeadlineExceeded => return Err(refusal.unwrap_or(error)),
+                _ => return Err(error),
             }
             let Some(wait) = retry.next(Cause::Connect, None, deadline) else {
                 return Err(error);
             };
+            refusal = Some(error);
             tokio::time::sleep(wait).await;
         }
     }

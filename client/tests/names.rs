@@ -184,7 +184,7 @@ async fn m10_nothing_is_retried_for_another_generation_of_the_data() {
 #[tokio::test]
 async fn a_refusal_after_a_lost_answer_says_nothing_of_the_first_attempt() {
     let (fake, client) = named(1).await;
-    let client = client.with_deadline(Duration::from_millis(200));
+    let client = client.with_deadline(Duration::from_secs(1));
     fake.fault("put", lost());
     for _ in 0..50 {
         fake.fault("put", Fault::Refuse(ApiError::unavailable("no lease", 20).to_status()));

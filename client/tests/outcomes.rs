@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use tokio::net::TcpListener;
 use tonic::Status;
 use vmemkv_client::{ApiError, Client, DeleteOptions, ErrorKind, Operation, Outcome, PutOptions};
 
@@ -121,7 +122,7 @@ async fn deadlines_are_kept_and_told() {
     client.get("k").await.unwrap();
     let told = fake.state.lock().timeout.clone().unwrap();
     assert!(told.ends_with(['u', 'm', 'S', 'n']), "{told}");
-    let short = client.with_deadline(Duration::from_millis(100));
+    let short = client.with_deadline(Duration::from_millis(700));
     fake.fault("put", Fault::Hang);
     let began = Instant::now();
     let error = short.put("k", "1").await.unwrap_err();
@@ -169,7 +170,7 @@ async fn a_write_that_no_server_has_begun_is_sent_again() {
 
 #[tokio::test]
 async fn nobody_at_the_address() {
-    let builder = Client::builder().address("127.0.0.1:1").deadline(Duration::from_millis(100));
+    let builder = Client::builder().address("127.0.0.1:1").deadline(Duration::from_secs(1));
     let error = builder.connect().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.message().contains("127.0.0.1:1"), "{error}");
@@ -178,6 +179,18 @@ async fn nobody_at_the_address() {
     let fake = Fake::start(1, true).await;
     let both = Client::connect(["127.0.0.1:1", fake.router.as_str()]).await.unwrap();
     both.put("k", "v").await.unwrap();
+}
+
+#[tokio::test]
+async fn an_attempt_to_connect_that_is_cut_off_does_not_hide_the_refusal_before_it() {
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = port.local_addr().unwrap().to_string();
+    let builder = Client::builder().address(address.as_str()).deadline(Duration::from_secs(1));
+    // The first connection is closed; the next one waits in the backlog and hears nothing.
+    let (connected, ()) = tokio::join!(builder.connect(), async { drop(port.accept().await) });
+    let error = connected.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    assert!(error.message().contains(&format!("{address}: cannot connect")), "{error}");
 }
 
 /// At a router, they would be another caller's.

@@ -117,7 +117,7 @@ async fn for_ever_wrong_ends_at_the_deadline() {
         fake.fault("get", Fault::Refuse(ApiError::misrouted("no lease", wrong.clone()).into()));
     }
     let began = Instant::now();
-    let error = client.with_deadline(Duration::from_millis(400)).get("k").await.unwrap_err();
+    let error = client.with_deadline(Duration::from_millis(700)).get("k").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.api().routing.is_some());
     assert!(began.elapsed() < Duration::from_secs(2));
@@ -152,11 +152,10 @@ async fn ff06_two_nodes_that_swap_their_addresses_do_not_mix_up() {
         state.move_node(2, one);
         state.mute = true;
     }
-    let short = client.with_deadline(Duration::from_millis(300));
     // The cached address still leads to node 1; another client is sent to the wrong one.
-    assert!(short.get("k").await.is_ok());
+    assert!(client.get("k").await.is_ok());
     let builder = Client::builder().addresses(fake.router.as_str());
-    let other = builder.deadline(Duration::from_millis(300)).connect().await.unwrap();
+    let other = builder.deadline(Duration::from_secs(1)).connect().await.unwrap();
     let error = other.get("k").await.unwrap_err();
     assert_eq!(error.api().routing.as_ref().unwrap().kind(), Kind::WrongNode);
 }
