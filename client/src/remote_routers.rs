@@ -70,7 +70,8 @@ impl RemoteRouters {
         self.each(deadline, |connection, _| async move { Ok(connection) }).await
     }
 
-    /// Waits until a router can be reached. If the deadline cuts an attempt off, the error is that of the one before.
+    /// Waits until a router can be reached, in rounds over all of them. If the deadline cuts a round off, the error is
+    /// that of the round before, if there was one.
     pub(crate) async fn reach(&self, deadline: Deadline, jitter: Jitter) -> Result<()> {
         let mut retry = Retry::new(jitter);
         let mut refusal = None;
